@@ -1,4 +1,4 @@
-"""A RESP load generator. `python -m raftkv_bench.loads.generator` reads a `Plan` and prints an `Outcome`.
+"""A RESP load generator. `python -m raftkv_bench.loads.generator` reads a `Plan` and prints a `LoadResult`.
 
 In an open loop, requests are scheduled at a fixed rate regardless of replies, and latency counts from the scheduled
 time. This avoids coordinated omission: a one-second server stall delays all requests of that second, not just one. The
@@ -55,7 +55,7 @@ class Plan(Struct, frozen=True):
     may_fail: bool = False
 
 
-class Outcome(Struct, frozen=True):
+class LoadResult(Struct, frozen=True):
     """The result of a plan.
 
     Attributes:
@@ -78,14 +78,14 @@ class Outcome(Struct, frozen=True):
     in_time: int = 0
 
 
-def generate(plan: Plan) -> Outcome:
+def generate(plan: Plan) -> LoadResult:
     """Execute `plan` in a child process.
 
     Raises:
         BenchmarkFailed: A request was rejected or got no reply.
     """
     output = run_tool([sys.executable, "-m", "raftkv_bench.loads.generator"], stdin=msgspec.msgpack.encode(plan))
-    return msgspec.json.decode(output.text, type=Outcome)
+    return msgspec.json.decode(output.text, type=LoadResult)
 
 
 class _Answer(NamedTuple):
@@ -223,7 +223,7 @@ def closed_loop(loop: _Loop) -> None:
     loop.finish()
 
 
-def execute(plan: Plan) -> Outcome:
+def execute(plan: Plan) -> LoadResult:
     """Execute `plan` in this process."""
     loop = _Loop(plan)
     cpu_began = time.process_time()
@@ -242,7 +242,7 @@ def execute(plan: Plan) -> Outcome:
     errors = {code: encoded(latencies) for code, latencies in loop.errors.items()}
     failed = sum(map(len, loop.errors.values()))
     per_second = answered / (loop.last_answer - loop.counted_from)
-    return Outcome(answered, per_second, late_ms, cores, encoded(loop.latencies), errors, failed, loop.in_time)
+    return LoadResult(answered, per_second, late_ms, cores, encoded(loop.latencies), errors, failed, loop.in_time)
 
 
 def main() -> None:

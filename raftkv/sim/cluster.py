@@ -48,7 +48,7 @@ FORBIDDEN_EVENTS = {"command_failed"}
 """Log events that indicate a bug in a command. No injected fault justifies them."""
 
 
-class Outcome(Struct, frozen=True, kw_only=True, tag="outcome"):
+class PassedSeed(Struct, frozen=True, kw_only=True, tag="outcome"):
     """The statistics of a seed that passed."""
 
     seed: int
@@ -195,7 +195,7 @@ class Cluster:
         """The faults that the fault phase injects."""
         return self.subset.of(draw_plan(self.seed, self.swarm.rates, self.swarm.fault_phase_ms))
 
-    def run(self) -> Outcome:
+    def run(self) -> PassedSeed:
         """Run the fault phase, the liveness phase and the final checks.
 
         Raises:
@@ -292,13 +292,13 @@ class Cluster:
         handle_orphans(self.faults)
         upgrade_refused(self.faults)
 
-    def _outcome(self) -> Outcome:
+    def _outcome(self) -> PassedSeed:
         model, outcomes, fired = self.checker.model, self.workload.outcomes, self.network.fired
         faults = dict(self.trace.faults) | {kind: fired[kind] for kind in MESSAGE_FAULTS if fired[kind]}
         counts = self.trace.counts + Counter(
             {kind: count for kind, count in fired.items() if kind not in MESSAGE_FAULTS}
         )
-        return Outcome(
+        return PassedSeed(
             seed=self.seed,
             nodes=len(self.nodes),
             events=self.schedule.events,
@@ -320,7 +320,7 @@ class Cluster:
         )
 
 
-def simulate(cluster: Cluster) -> Outcome | Violation:
+def simulate(cluster: Cluster) -> PassedSeed | Violation:
     """Run `cluster` and return its outcome, or a `Violation` for a broken rule or an unexpected exception."""
     with capture_logs(cluster.trace, cluster.world):
         try:
@@ -333,7 +333,7 @@ def simulate(cluster: Cluster) -> Outcome | Violation:
             return failed
 
 
-def run_seed(seed: int, run: Run | None = None) -> Outcome:
+def run_seed(seed: int, run: Run | None = None) -> PassedSeed:
     """Simulate `seed`.
 
     Raises:

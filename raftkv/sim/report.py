@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from raftkv.sim.cluster import Cluster, Outcome, Run
+from raftkv.sim.cluster import Cluster, PassedSeed, Run
 from raftkv.sim.coverage.crash_points import POINTS
 from raftkv.sim.coverage.hazards import HAZARDS
 from raftkv.sim.faults.plan import PlannedFault, PlanSubset
@@ -118,7 +118,7 @@ def explain(broken: FailedSeed, subset: PlanSubset) -> FailureReport:
 
 def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
     """Sum up `results`. `found` has one explanation for each `FailedSeed` among them."""
-    outcomes = [result for result in results if isinstance(result, Outcome)]
+    outcomes = [result for result in results if isinstance(result, PassedSeed)]
     seeds = [outcome.seed for outcome in outcomes] + [one.seed for one in found]
     faults: Counter[str] = Counter()
     points: Counter[str] = Counter()

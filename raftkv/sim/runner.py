@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.errors import InvariantBroken
-from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
+from raftkv.sim.cluster import Cluster, PassedSeed, Run, simulate
 from raftkv.sim.faults.plan import PlanSubset
 from raftkv.sim.trace import Violation
 
@@ -31,7 +31,7 @@ class FailedSeed(Struct, frozen=True, kw_only=True, tag="broken"):
     what: str
 
 
-Result = Outcome | FailedSeed
+Result = PassedSeed | FailedSeed
 
 
 class _Task(Struct, frozen=True):

@@ -35,7 +35,7 @@ class Attempt(Struct, frozen=True, array_like=True):
         return {"task": text(self.name), "id": text(self.id), "attempt": self.number}
 
 
-class Outcome(Struct, frozen=True, array_like=True):
+class AttemptEnd(Struct, frozen=True, array_like=True):
     """`request` ends the attempt. If the child `holds_locks` for it, it waits until the cluster has answered that."""
 
     request: tuple[bytes, ...]

@@ -1,6 +1,6 @@
 """A worker's child process, which imports the application and runs one attempt at a time.
 
-It receives an `Attempt` and answers with an `Outcome`, whose request the supervisor sends. If it holds locks for that
+It receives an `Attempt` and answers with an `AttemptEnd`, whose request the supervisor sends. If it holds locks for that
 request, it releases them once the supervisor sends an empty message. An empty message of its own says that it is ready:
 at its start, and after such a release.
 """
@@ -26,7 +26,7 @@ import msgspec
 from raftkv.objects.node import Node
 from raftkv.objects.run import borrow_nodes
 from raftkv.tasks.app import load
-from raftkv.tasks.attempt import Attempt, Outcome
+from raftkv.tasks.attempt import Attempt, AttemptEnd
 from raftkv.tasks.execution import Executor
 from raftkv.tasks.guard import MARK_VARIABLE
 from raftkv.tasks.resources import resident_bytes
@@ -68,7 +68,9 @@ def main(path: str, work: Connection, sockets: Connection, nodes: Sequence[str],
                 for stream in (sys.stdout, sys.stderr):
                     with suppress(OSError, ValueError, AttributeError):
                         stream.flush()
-                work.send_bytes(encoder.encode(Outcome(request, locks is not None, resident_bytes() if measure else 0)))
+                work.send_bytes(
+                    encoder.encode(AttemptEnd(request, locks is not None, resident_bytes() if measure else 0))
+                )
                 if locks is not None:
                     runner.run(asyncio.to_thread(work.recv_bytes))  # the loop renews the leases of asyncio locks
                     locks.release()

@@ -25,12 +25,12 @@ import msgspec
 from raftkv.errors import RaftkvError
 from raftkv.objects.run import connect_to_node
 from raftkv.tasks import child, guard
-from raftkv.tasks.attempt import Attempt, Outcome
+from raftkv.tasks.attempt import Attempt, AttemptEnd
 
 _CONTEXT: Final = multiprocessing.get_context("spawn")
 _STALL_S: Final = 10
 """How long a child may stop in the middle of a message before it counts as dead."""
-_outcomes: Final = msgspec.msgpack.Decoder(Outcome)
+_outcomes: Final = msgspec.msgpack.Decoder(AttemptEnd)
 
 
 class Guard:

@@ -47,7 +47,7 @@ from raftkv.router.replicated.read_index import ReadIndexes
 from raftkv.router.replicated.sender import WriteSender
 from raftkv.router.replicated.session import PendingBatch, WriteSession
 from raftkv.router.router import Router
-from raftkv.sim.cluster import Outcome
+from raftkv.sim.cluster import PassedSeed
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from raftkv.sim.env.wal_writer import SimWalWriter
@@ -76,12 +76,12 @@ def simulated(swarm: Any, *rules: str, setup: Plant = nothing) -> Simulations:
     return Simulations(rules, swarm, setup)
 
 
-def nothing_refused(outcome: Outcome) -> str | None:
+def nothing_refused(outcome: PassedSeed) -> str | None:
     """Check that no request was refused, as expected without faults."""
     return f"{outcome.refused} requests were refused and {outcome.unknown} lost" if outcome.refused else None
 
 
-def one_leader(outcome: Outcome) -> str | None:
+def one_leader(outcome: PassedSeed) -> str | None:
     """Check that leadership was stable and the cluster kept serving."""
     elections = outcome.counts.get("elected", 0)
     return (
@@ -91,13 +91,13 @@ def one_leader(outcome: Outcome) -> str | None:
     )
 
 
-def one_election(outcome: Outcome) -> str | None:
+def one_election(outcome: PassedSeed) -> str | None:
     """Check that the first leader was never replaced."""
     elections = outcome.counts.get("elected", 0)
     return f"{elections} elections" if elections > 1 else None
 
 
-def few_elections(outcome: Outcome) -> str | None:
+def few_elections(outcome: PassedSeed) -> str | None:
     """Check that the cluster settled on a leader after few elections, and kept serving."""
     elections = outcome.counts.get("elected", 0)
     return (

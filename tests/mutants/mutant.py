@@ -21,7 +21,7 @@ from typing import Protocol
 import pytest
 
 from raftkv.errors import RaftkvError
-from raftkv.sim.cluster import Outcome, Run, run_seed
+from raftkv.sim.cluster import PassedSeed, Run, run_seed
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.faults.scheduler import FaultScheduler
 from raftkv.sim.shards.cluster import SplitCluster
@@ -108,7 +108,7 @@ class Simulations:
     rules: tuple[str, ...]
     swarm: Swarm | None = None
     setup: Plant = nothing
-    check_outcome: Callable[[Outcome], str | None] | None = None
+    check_outcome: Callable[[PassedSeed], str | None] | None = None
     name: str = "simulator"
     only: Callable[[Swarm], object] | None = None
 

@@ -17,7 +17,7 @@ from pysyncobj import FAIL_REASON, SyncObjException
 from pysyncobj.syncobj import AsyncResult as _AsyncResult
 
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, Refused
-from raftkv.objects.syncobj.state import Outcome
+from raftkv.objects.syncobj.state import MethodResult
 
 Function = Callable[..., Any]
 Callback = Callable[[Any, Any], object]
@@ -60,7 +60,7 @@ class Waiting(threading.Event):
             super().wait()
             if isinstance(self.outcome, RaftkvError):
                 raise self._failure("Timeout") from self.outcome
-        if isinstance(self.outcome, Outcome) and self.outcome.error is not None:
+        if isinstance(self.outcome, MethodResult) and self.outcome.error is not None:
             raise MethodRaised(self.outcome.error) from self.outcome.error
         if isinstance(self.outcome, RaftkvError):
             raise self._failure(reason_of(self.outcome)) from self.outcome
@@ -74,7 +74,7 @@ class Waiting(threading.Event):
 
 def reason_of(outcome: object) -> Any:
     """Return the callback's second argument for `outcome`: a `FAIL_REASON` or the method's exception."""
-    if isinstance(outcome, Outcome):
+    if isinstance(outcome, MethodResult):
         return FAIL_REASON.SUCCESS if outcome.error is None else outcome.error
     if isinstance(outcome, Busy):
         return FAIL_REASON.QUEUE_FULL

@@ -44,7 +44,7 @@ from raftkv.objects.syncobj.lost_majority import lost_majority
 from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.positions import with_number
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, unpickle
-from raftkv.objects.syncobj.state import ObjectState, Outcome
+from raftkv.objects.syncobj.state import MethodResult, ObjectState
 
 JOURNAL: Final = "syncobj"
 _START_SECONDS: Final = 30.0
@@ -278,10 +278,10 @@ class Engine:
 
         def done(outcome: object) -> None:
             if callback is None:
-                if isinstance(outcome, Outcome) and outcome.error is not None:
+                if isinstance(outcome, MethodResult) and outcome.error is not None:
                     _events.error("call_raised", reason=repr(outcome.error))
                 return
-            value = outcome.value if isinstance(outcome, Outcome) else None
+            value = outcome.value if isinstance(outcome, MethodResult) else None
             if waiting is not None:
                 waiting.outcome = outcome
                 callback(value, reason_of(outcome))

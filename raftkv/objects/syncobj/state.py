@@ -26,14 +26,14 @@ FunctionKey = str | tuple[int, str]
 """How PySyncObj's decorators identify a function: by name, or for a consumer, by (id(consumer), name)."""
 
 
-class Outcome(Struct, frozen=True):
+class MethodResult(Struct, frozen=True):
     """The outcome of a call: the method's result or its exception."""
 
     value: object
     error: BaseException | None = None
 
 
-_NOTHING: Final = Outcome(None)
+_NOTHING: Final = MethodResult(None)
 _TAKEN_OVER: Final = "_SyncObj__takenOver"
 """The attribute that marks an object whose state was imported from PySyncObj's files."""
 
@@ -138,7 +138,7 @@ class ObjectState:
 
     # The journal follower's State interface.
 
-    def apply(self, record: bytes, time_ms: int) -> Outcome:
+    def apply(self, record: bytes, time_ms: int) -> MethodResult:
         """Apply a record whose signature has been verified.
 
         Raises:
@@ -155,13 +155,13 @@ class ObjectState:
         self.last_index = position.index
         return outcome
 
-    def _do(self, kind: int, command: Any) -> Outcome:
+    def _do(self, kind: int, command: Any) -> MethodResult:
         if kind == Kind.VERSION:
             self._use(command)
             return _NOTHING
         return self.call(command)
 
-    def _take_over(self, left: Left) -> Outcome:
+    def _take_over(self, left: Left) -> MethodResult:
         """Import PySyncObj's state. The outcome is the number of calls replayed, or None if it was already imported."""
         if _TAKEN_OVER in vars(self._owner):
             return _NOTHING
@@ -171,9 +171,9 @@ class ObjectState:
         for index, (kind, command) in enumerate(left.calls, left.last - len(left.calls) + 1):
             self._position = CallPosition(index, 0)  # the call's index in PySyncObj's log
             self._do(kind, command)
-        return Outcome(sum(kind == Kind.CALL for kind, _ in left.calls))
+        return MethodResult(sum(kind == Kind.CALL for kind, _ in left.calls))
 
-    def call(self, command: object) -> Outcome:
+    def call(self, command: object) -> MethodResult:
         """Run `command`, which PySyncObj's decorators encode as a method name or as (name, args[, kwargs]).
 
         Raises:
@@ -188,11 +188,11 @@ class ObjectState:
             )
         before, self._applying = self._applying, threading.get_ident()
         try:
-            return Outcome(method(*args, **kwargs, _doApply=True))
+            return MethodResult(method(*args, **kwargs, _doApply=True))
         except KeyboardInterrupt:  # local to this process, so not a deterministic outcome
             raise
         except BaseException as error:  # a deterministic outcome; even sys.exit() would stop every replica
-            return Outcome(None, error)
+            return MethodResult(None, error)
         finally:
             self._applying = before
 

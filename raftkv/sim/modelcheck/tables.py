@@ -20,7 +20,7 @@ NODES: tuple[NodeId, ...] = ("n1", "n2", "n3")
 CONFIGURATION = Configuration(tuple(Member(name, 1, f"{name}:7000") for name in NODES), NODES)
 
 
-class Outcome(Struct, frozen=True):
+class Transition(Struct, frozen=True):
     """The effect of an event on a node: the number of its next state, the set of messages sent, and its news."""
 
     node: int
@@ -52,8 +52,8 @@ class Tables:
         self._view_numbers: dict[Facts, int] = {}
         self._message_numbers: dict[Message, int] = {}
         self._history_numbers: dict[History, int] = {}
-        self._prompt: dict[tuple[int, int], Outcome] = {}
-        self._slow: dict[tuple[int, int], Outcome] = {}
+        self._prompt: dict[tuple[int, int], Transition] = {}
+        self._slow: dict[tuple[int, int], Transition] = {}
         self._updated_histories: dict[tuple[int, int, News], int] = {}
 
     def first(self, at: int) -> int:
@@ -88,7 +88,7 @@ class Tables:
             self.histories.append(history)
         return number
 
-    def outcome(self, node: int, event: int, slow: bool) -> Outcome:
+    def outcome(self, node: int, event: int, slow: bool) -> Transition:
         """Return the effect of `event` on the node state with the number `node`.
 
         Args:
@@ -104,7 +104,7 @@ class Tables:
             self.steps += 1
             after = step(self.nodes[node], Event(event) if event >= 0 else self.messages[-1 - event], prompt=not slow)
             number = self.node(after.state, after.facts)
-            known = outcomes[node, event] = Outcome(
+            known = outcomes[node, event] = Transition(
                 number, sum({1 << self.message(one) for one in after.sent}), after.news
             )
             if event < 0 and covers(after.state, self.nodes[node]):

@@ -21,7 +21,7 @@ from raftkv.raft.types import NodeId
 from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS, AnyWorkload, DiskWorkload
-from raftkv.sim.sweeps.harness import Fault, Harness, Outcome, SweptNode
+from raftkv.sim.sweeps.harness import DiskTrace, Fault, Harness, SweptNode
 from raftkv.sim.trace import Violation
 
 SURVIVALS = tuple(Survival)
@@ -168,7 +168,7 @@ class Sweeper:
         report.recovered += 1
         return outcome.recovery
 
-    def _run(self, workload: AnyWorkload, fault: Fault | None) -> Outcome:
+    def _run(self, workload: AnyWorkload, fault: Fault | None) -> DiskTrace:
         """Run the workload from the start until the cluster has converged.
 
         Raises:
@@ -191,7 +191,7 @@ class Sweeper:
                 ) from violation
         if fault is not None and fault.survival is not None and not harness.crashes:
             raise Violation("the sweep", f"operation {fault.operation} did not happen again")
-        return Outcome(harness.swept.disk.history, harness.first, harness.recovery[1] - harness.recovery[0])
+        return DiskTrace(harness.swept.disk.history, harness.first, harness.recovery[1] - harness.recovery[0])
 
     def _row(self, operation: str) -> Row:
         kind, _, path = operation.partition(" ")

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from raftkv.raft.types import Index, NodeId
 from raftkv.sim.environment import Tuning
 from raftkv.sim.sweeps.fork import run_fork
-from raftkv.sim.sweeps.harness import TUNING, Fault, Harness, Outcome, Script
+from raftkv.sim.sweeps.harness import TUNING, DiskTrace, Fault, Harness, Script
 
 
 class Workload(Struct, frozen=True, kw_only=True):
@@ -31,7 +31,7 @@ class DiskWorkload(Struct, frozen=True, kw_only=True):
 
     name: str
     swept: NodeId
-    run: Callable[[Fault | None], Outcome]
+    run: Callable[[Fault | None], DiskTrace]
 
 
 AnyWorkload = Workload | DiskWorkload

@@ -31,7 +31,7 @@ from raftkv.recovery.startup import open_log, open_state, snapshot_meta_of, stor
 from raftkv.replica.applier import apply_entry
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
-from raftkv.sim.sweeps.harness import TUNING, Fault, Outcome
+from raftkv.sim.sweeps.harness import TUNING, DiskTrace, Fault
 from raftkv.sim.trace import Violation
 from raftkv.storage.identity import Identity, create_identity, load_identity
 from raftkv.storage.start_record import History, load_history, store_history
@@ -119,7 +119,7 @@ class Standby:
         _require(evidence is None and reached <= wal.last_index, "the child looks like an old copy")
 
 
-def run_fork(fault: Fault | None) -> Outcome:
+def run_fork(fault: Fault | None) -> DiskTrace:
     """Fork a standby through `fault`, and compare it with one that had none. Raises `Violation`."""
     node = Standby(seed=1 if fault is None else fault.operation)
     disk, first, recovery, faults = node.disk, node.disk.operations, 0, 0
@@ -140,7 +140,7 @@ def run_fork(fault: Fault | None) -> Outcome:
                 recovery = disk.operations
                 if fault.again is not None:
                     disk.crash_at(disk.operations + fault.again)
-    outcome = Outcome([*disk.history], first, disk.operations - recovery)
+    outcome = DiskTrace([*disk.history], first, disk.operations - recovery)
     disk.disarm()
     disk.crash(Survival.LOST)
     node.run()

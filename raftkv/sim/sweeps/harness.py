@@ -59,7 +59,7 @@ class Fault(Struct, frozen=True):
     again: int | None = None
 
 
-class Outcome(Struct, frozen=True):
+class DiskTrace(Struct, frozen=True):
     """The swept node's disk operations in one run. The `first` belong to the setup, and `recovery` followed the fault."""
 
     history: list[str]

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from raftkv.raft.changes import Change, begin, end
 from raftkv.raft.types import Configuration, Member
-from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
+from raftkv.sim.cluster import Cluster, PassedSeed, Run, simulate
 from raftkv.sim.node import SimNode
 from raftkv.sim.quorum import is_quorum
 from tests.mutants.scenarios import CHANGES
@@ -38,7 +38,7 @@ def test_the_members_change_and_the_cluster_recovers() -> None:
     for seed in range(35, 39):
         cluster = Cluster(seed, Run(swarm=CHANGES))
         outcome = simulate(cluster)
-        assert isinstance(outcome, Outcome), outcome
+        assert isinstance(outcome, PassedSeed), outcome
         assert {node.name for node in cluster.nodes} == {member.id for member in cluster.checker.members}
         faults.update(outcome.faults)
         faults["retired"] += outcome.counts.get("retired", 0)
@@ -51,7 +51,7 @@ def test_the_fault_budget_keeps_a_quorum_intact() -> None:
     cluster = Cluster(
         1, Run(swarm=replace(CHANGES, fault_phase_ms=1, rates=replace(CHANGES.rates, **dict.fromkeys(KINDS, 0))))
     )
-    assert isinstance(simulate(cluster), Outcome)
+    assert isinstance(simulate(cluster), PassedSeed)
     members = cluster.faults.budget
     assert members is not None
     assert all(members.may_lose(name) for name in ("n1", "n2", "n3"))
@@ -71,6 +71,6 @@ def test_ephemeral_nodes_replace_themselves_safely(monkeypatch: pytest.MonkeyPat
     wiped = 0
     for seed in range(1, 4):
         outcome = simulate(Cluster(seed, Run(swarm=replace(CHANGES, rates=rates))))
-        assert isinstance(outcome, Outcome), outcome
+        assert isinstance(outcome, PassedSeed), outcome
         wiped += outcome.faults["wipe"]
     assert wiped > 0

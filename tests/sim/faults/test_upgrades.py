@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.sim.checkers.versions import VersionChecker
-from raftkv.sim.cluster import Cluster, Outcome, Run, simulate
+from raftkv.sim.cluster import Cluster, PassedSeed, Run, simulate
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.swarm import Rates, draw_swarm
 from tests.sim.scenarios import swarm_with
@@ -25,7 +25,7 @@ OLD_JOINERS = replace(_JOINS, spares=2, outdated=(3, 4), clock_rates=(1.0,) * 5,
 def run(seed, swarm):
     cluster = Cluster(seed, Run(swarm=swarm))
     outcome = simulate(cluster)
-    assert isinstance(outcome, Outcome), outcome
+    assert isinstance(outcome, PassedSeed), outcome
     assert {node.replica.machine.machine_version for node in cluster.nodes} == {MACHINE_VERSION}
     return outcome
 

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.cluster import Cluster, Outcome, Run, run_seed, simulate
+from raftkv.sim.cluster import Cluster, PassedSeed, Run, run_seed, simulate
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.swarm import Rates, draw_swarm
 from tests.sim.scenarios import COMPACTING, SWARM
@@ -41,7 +41,7 @@ def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
 def test_the_programs_start_working_when_an_upgrade_completes():
     """Until then their commands are refused, inside and outside sessions."""
     cluster = Cluster(1, Run(swarm=replace(QUIET, outdated=(0,), fault_phase_ms=500), whole_trace=True))
-    assert isinstance(simulate(cluster), Outcome)
+    assert isinstance(simulate(cluster), PassedSeed)
     assert "needs machine version 2" in cluster.trace.text()
     assert cluster.checker.model.coordination.tasks
 
@@ -62,6 +62,6 @@ def test_some_seeds_draw_the_workload():
 def test_watches_are_pushed_and_schedules_are_declared():
     """Both happen under the model's checks."""
     cluster = Cluster(1, Run(swarm=replace(QUIET, fault_phase_ms=2_000), whole_trace=True))
-    assert isinstance(simulate(cluster), Outcome)
+    assert isinstance(simulate(cluster), PassedSeed)
     assert "is pushed" in cluster.trace.text()
     assert any(each.returned for each in cluster.checker.model.coordination.schedules.values())
