@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -118,9 +119,8 @@ def test_a_node_with_the_setting_serves_a_cache_and_reports_one_version():
 def test_the_example_of_the_guide_reads_from_its_cache():
     [code] = re.findall(r"^```python\n(import redis\n.*?)^```$", GUIDE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
     with Cluster(1, emulate_redis="7.4") as cluster:
-        names = {}
-        exec(code.replace("7001", address_of(cluster.leader).partition(":")[2]), names)  # noqa: S102
-        with names["r"] as client:
+        run_program([sys.executable, "-c", code.replace("7001", address_of(cluster.leader).partition(":")[2])])
+        with connect(cluster.leader) as client:
             assert client.info("commandstats")["cmdstat_get"]["calls"] == 1
 
 
