@@ -5,13 +5,17 @@ from fnmatch import fnmatchcase
 import click
 
 from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, settings_of
+from raftkv_cli.config.value_types import Milliseconds, Size
 from raftkv_cli.main import main
 from tests.documents.markdown import table
 
 _HEAD = """# Settings
 
 The setting `data_dir` is the option `--data-dir`, the variable `RAFTKV_DATA_DIR`, and the key `data_dir` in a file; see
-[Configuration](../operations/configuration.md). `raftkv.Node` takes the numeric settings as keyword arguments.
+[Configuration](../operations/configuration.md). Durations and sizes take units, such as `"24 h"` or `"1 GiB"`.
+
+[`raftkv.Node`](api-objects.md#raftkvnode) takes most settings as keyword arguments: the numeric ones, in milliseconds
+and bytes, and others such as `emulate_redis` and `backup_to`.
 """
 
 _TOPICS = {
@@ -28,6 +32,10 @@ _TOPICS = {
     "The development cluster": "development.*",
 }
 """A setting belongs to the first topic that has a pattern for it."""
+_UNITS = {
+    Milliseconds: {"d": 86_400_000, "h": 3_600_000, "s": 1000, "ms": 1},
+    Size: {"TiB": 1 << 40, "GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1},
+}
 
 
 def render() -> str:
@@ -61,11 +69,26 @@ def _default(setting: Setting) -> str:
     if setting.required:
         return "required"
     default = setting.default
-    return "" if default is None else f"`{as_text(default)}`"
+    if default is None:
+        return ""
+    text = _with_unit(default, setting.type) if type(setting.type) in _UNITS else as_text(default)
+    return f"`{text}`"
+
+
+def _with_unit(number: int, kind: Milliseconds | Size) -> str:
+    """Return `number` in the largest unit that divides it, in a form that the setting accepts."""
+    if number == 0:
+        return "0"
+    unit, size = next((unit, size) for unit, size in _UNITS[type(kind)].items() if number % size == 0)
+    text = f"{number // size} {unit}"
+    assert kind.parse(text) == number
+    return "24 h" if text == "1 d" else text
 
 
 def _values(setting: Setting) -> str:
     kind = setting.type
+    if type(kind) in _UNITS:
+        return f"{_with_unit(kind.min, kind)} to {_with_unit(kind.max, kind)}"
     if isinstance(kind, click.IntRange):
         return f"{kind.min:,} to {kind.max:,}"
     if isinstance(kind, click.Choice):
