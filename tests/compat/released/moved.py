@@ -24,6 +24,7 @@ MOVED = {
         "raftkv.router.commands.command": "raftkv.router.frontend.commands.command",
         "raftkv.storage.state.damaged": "raftkv.storage.damaged",
     },
+    "0.7.0": {"raftkv.objects.machine:call_history": "raftkv.objects.machine.typed_snapshots.call_history"},
 }
 MOVED_SINCE_ALL = {"raftkv_cli.redis_import.copier:_COLLECTIONS": "raftkv_cli.redis_import.keys:COLLECTIONS"}
 
