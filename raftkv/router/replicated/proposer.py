@@ -36,7 +36,7 @@ from raftkv.router.replicated.encoded_size import OVERHEAD_BYTES, max_encoded_by
 from raftkv.router.replicated.session import PendingBatch, WriteSession
 
 
-class Outcome(enum.Enum):
+class StopReason(enum.Enum):
     """Why `Proposer.propose` stopped."""
 
     DONE = "done"
@@ -224,12 +224,12 @@ class Proposer:
 
     # Proposing.
 
-    def propose(self, now_ms: int) -> Outcome:
+    def propose(self, now_ms: int) -> StopReason:
         """Propose what has been collected, unless a WAL write is in progress."""
         if self.blocked:
-            return Outcome.BUSY
+            return StopReason.BUSY
         if self._replica.appending or (self._awaits_preparer and not self._preparer.may_start):
-            return Outcome.DONE
+            return StopReason.DONE
         self._awaits_preparer = False
         self._own.growth_limit = self._replica.growth_limit
         for _ in range(self._settings.batches_per_append):
@@ -237,9 +237,9 @@ class Proposer:
                 break
             collected = self._collect(now_ms)
             outcome = self._propose_one(collected, now_ms)
-            if outcome is not Outcome.DONE or not collected.is_full:
+            if outcome is not StopReason.DONE or not collected.is_full:
                 return outcome
-        return Outcome.DONE
+        return StopReason.DONE
 
     def _collect(self, now_ms: int) -> _Collected:
         """Take session batches from all nodes in round-robin order, until the entry is full or none is left."""
@@ -275,22 +275,22 @@ class Proposer:
             sources.append(source)
         return collected
 
-    def _propose_one(self, collected: _Collected, now_ms: int) -> Outcome:
+    def _propose_one(self, collected: _Collected, now_ms: int) -> StopReason:
         """Propose one entry, or start to prepare it. If that is refused, put its session batches back."""
         if not collected.session_batches:  # this node's window is full, it backs off, or its writes were all dropped
-            return Outcome.DONE
+            return StopReason.DONE
         needs_preparing = self._preparer.is_needed(collected.session_batches)
         self._awaits_preparer = needs_preparing and not self._preparer.may_start
         batch = None if self._awaits_preparer else self._stamp(collected.session_batches, now_ms)
         if batch is None:
-            outcome = Outcome.BUSY
+            outcome = StopReason.BUSY
         elif needs_preparing and self._preparer.accepts(batch):
-            self.preparing, self._is_overtaken, outcome = True, False, Outcome.DONE
+            self.preparing, self._is_overtaken, outcome = True, False, StopReason.DONE
             done = partial(self._prepared, self._terms_led, collected, now_ms)
             self._preparer.start(batch, self._settings.max_log_entry_bytes, now_ms, done)
         else:
             outcome = self._append(batch, collected.forwarded)
-        if outcome is Outcome.DONE:
+        if outcome is StopReason.DONE:
             for pending in collected.own:
                 self._own.transmitted(pending, now_ms)
         else:
@@ -304,7 +304,7 @@ class Proposer:
         if terms_led != self._terms_led:  # the nodes have resent them to the next leader
             return
         self.preparing = False
-        if not self._is_overtaken and self._append(batch, collected.forwarded) is Outcome.DONE:
+        if not self._is_overtaken and self._append(batch, collected.forwarded) is StopReason.DONE:
             return
         self._preparer.cancel()
         if collected.own:
@@ -330,19 +330,19 @@ class Proposer:
         offsets = self._clock.new_offsets(recorded) if RULES[version].records_wall_offsets else None
         return Batch(FORMAT_VERSION, version, stamp_ms, session_batches, offsets)
 
-    def _append(self, batch: Batch, forwarded: Sequence[tuple[_Source, SessionBatch]] = ()) -> Outcome:
+    def _append(self, batch: Batch, forwarded: Sequence[tuple[_Source, SessionBatch]] = ()) -> StopReason:
         """Append `batch` to the log. The nodes of its `forwarded` session batches are notified of its commit."""
         try:
             entry = self._replica.propose(encode_batch(batch))
         except NotLeader:
-            return Outcome.NOT_LEADER
+            return StopReason.NOT_LEADER
         except Busy:
             self.blocked = True
-            return Outcome.BUSY
+            return StopReason.BUSY
         except Unavailable as error:
             self.blocked = True
             self.unavailable = str(error)
-            return Outcome.BUSY
+            return StopReason.BUSY
         self._replica.versions.proposed(batch.machine_version)
         self._proposed_offsets = batch.offsets or self._proposed_offsets
         self._last_stamp_ms = batch.stamp_ms
@@ -351,14 +351,16 @@ class Proposer:
             self.step_index = entry.index
         for source, _ in forwarded:
             self._replica.notify_commit(source.node, entry.index)
-        return Outcome.DONE
+        return StopReason.DONE
 
     def _propose_empty(self, now_ms: int, registry_bytes: int | None = None) -> bool:
         """Propose a batch without commands, for its timestamp or version. Return whether it was appended."""
         if self.preparing or (self._awaits_preparer and (self.waiting_bytes or self._own.waiting)):
             return False  # it would delay the batch to be prepared, whose stamp serves as well
         batch = self._stamp([], now_ms)
-        return batch is not None and self._append(structs.replace(batch, registry_bytes=registry_bytes)) is Outcome.DONE
+        return (
+            batch is not None and self._append(structs.replace(batch, registry_bytes=registry_bytes)) is StopReason.DONE
+        )
 
     def trim_registry_history(self, size_bytes: int, now_ms: int) -> Index:
         """Propose to trim the registry's history to `size_bytes`. Return the entry's index, or 0 if it has to wait."""
@@ -369,7 +371,7 @@ class Proposer:
         batch = self._stamp([], now_ms)
         if batch is None or not RULES[batch.machine_version].has_shards:
             raise Busy("the leader does not know the time or the machine version yet")
-        if self._append(structs.replace(batch, step=step)) is not Outcome.DONE:
+        if self._append(structs.replace(batch, step=step)) is not StopReason.DONE:
             raise Busy(self.unavailable or "the leader cannot append to its log at present")
         if self.preparing:
             self._is_overtaken = True

@@ -10,7 +10,7 @@ from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import Failure
 from raftkv.raft.types import NodeId
 from raftkv.router.interfaces import RouterSettings
-from raftkv.router.replicated.proposer import Outcome, Proposer
+from raftkv.router.replicated.proposer import Proposer, StopReason
 from raftkv.router.replicated.session import WriteSession
 
 
@@ -104,7 +104,7 @@ class WriteSender:
 
     def _propose(self, leader: NodeId | None, now_ms: int) -> None:
         outcome = self._proposer.propose(now_ms)
-        if outcome is Outcome.BUSY and self._proposer.unavailable is not None:
+        if outcome is StopReason.BUSY and self._proposer.unavailable is not None:
             reason = self._proposer.unavailable
             self._fail_writes(reason)
             for node, session_batch in self._proposer.give_back():
