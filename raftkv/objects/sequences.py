@@ -6,10 +6,11 @@ import queue
 import secrets
 import sys
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final, Generic, Self, TypeVar, overload
+from functools import wraps
+from typing import Any, Final, Generic, ParamSpec, Self, TypeVar, overload
 
 from raftkv.client.command import SHORTEST_WAIT_S
 from raftkv.client.pipeline import CommandQueue
@@ -30,6 +31,8 @@ from raftkv.objects.mixins import mixins_override
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
+_P = ParamSpec("_P")
+_Method = Callable[_P, Coroutine[Any, Any, Value]]
 
 _MAX_INDEX: Final = 1 << 52
 """Beyond the end of any list, and exact as a number in Lua."""
@@ -237,21 +240,51 @@ def _marker() -> str:
     return f"marker:{secrets.token_hex(16)}"
 
 
+def _accepting_item(put: _Method[_P, None]) -> _Method[_P, None]:
+    """Accept ``item=``, which is `queue.Queue`'s name for `value`."""
+
+    @wraps(put)
+    async def call(*args: _P.args, **kwargs: _P.kwargs) -> None:
+        if "item" in kwargs and "value" not in kwargs:
+            kwargs["value"] = kwargs.pop("item")
+        await put(*args, **kwargs)
+
+    return call
+
+
+def _accepting_block_and_timeout(get: _Method[_P, Value]) -> _Method[_P, Value]:
+    """Accept ``get(True, timeout=5)``, although `timeout` is also the name of the first parameter."""
+
+    @wraps(get)
+    async def call(*args: _P.args, **kwargs: _P.kwargs) -> Value:
+        if args[1:] and "timeout" in kwargs and "block_timeout" not in kwargs:
+            kwargs["block_timeout"] = kwargs.pop("timeout")
+        return await get(*args, **kwargs)
+
+    return call
+
+
 @mixins_override("put_nowait", "get_nowait", "qsize", "empty")
 class QueueOperations(ValueOperations[Value]):
     """Queue operations shared by the blocking and the asyncio class."""
 
     @operation
-    async def put(self, value: Value) -> None:
-        """Add `value` at the back of the queue."""
+    @_accepting_item
+    async def put(self, value: Value, block: bool = True, timeout: float | None = None) -> None:  # noqa: ASYNC109
+        """Add `value` at the back of the queue. It may also be given as `item`.
+
+        The queue is never full, so it ignores `block` and `timeout`, as a `queue.Queue` without `maxsize` does.
+        """
         await self._append([value])
 
     @operation
+    @_accepting_item
     async def put_nowait(self, value: Value) -> None:
         """The same as `put`, because the queue is never full."""
         await self._append([value])
 
     @operation
+    @_accepting_block_and_timeout
     async def get(
         self,
         timeout: float | timedelta | None = _NO_WAIT,  # noqa: ASYNC109 # cancelling could lose a value
@@ -272,9 +305,9 @@ class QueueOperations(ValueOperations[Value]):
             Uncertain: A value may have been removed. If so, it is lost.
         """
         if block_timeout is not _NO_WAIT:
-            if not isinstance(timeout, bool) or block is not None:
-                raise InvalidArguments("two positional arguments of get must be block, as True or False, and timeout")
-            block, timeout = timeout, block_timeout
+            if timeout not in (True, False) or block is not None:
+                raise InvalidArguments("two arguments of get must be block, as True or False, and timeout")
+            block, timeout = bool(timeout), block_timeout
         if block is not None and not block:
             return await self.__take(0.0)
         if timeout is None or (block and timeout is _NO_WAIT):

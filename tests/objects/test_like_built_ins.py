@@ -70,11 +70,11 @@ def caller(request, node):
     """A factory that takes a class name, and returns a function that calls the methods of a new object by name."""
     with asyncio.Runner() as runner:
 
-        def call(kind, method, *arguments):
+        def call(kind, method, *arguments, **named):
             if request.param == "blocking":
-                return getattr(getattr(raftkv, kind)(node, request.node.name), method)(*arguments)
+                return getattr(getattr(raftkv, kind)(node, request.node.name), method)(*arguments, **named)
             method = method.replace("__delitem__", "delete")
-            return runner.run(getattr(getattr(aio, kind)(node, request.node.name), method)(*arguments))
+            return runner.run(getattr(getattr(aio, kind)(node, request.node.name), method)(*arguments, **named))
 
         yield lambda kind: partial(call, kind)
 
@@ -148,7 +148,28 @@ def test_a_get_that_does_not_wait_raises_what_a_queue_does(node):
         options = {"block": block, "timeout": timeout}
         assert outcome(jobs.get, **options) is outcome(queue.Queue().get, **options)
         assert outcome(jobs.get, block, timeout) is outcome(queue.Queue().get, block, timeout)
+        assert outcome(jobs.get, block, timeout=timeout) is outcome(queue.Queue().get, block, timeout=timeout)
     assert outcome(jobs.get, 5, 5) is outcome(jobs.get, True, 5, block=False) is TypeError
+
+
+def test_a_queue_accepts_the_arguments_of_the_standard_one(caller):
+    plain, call = queue.Queue(), caller("ReplicatedQueue")
+    for method, arguments, named in [
+        ("put", ["a", False], {}),
+        ("put", ["b", True, -1], {}),
+        ("put", [], {"item": "c", "block": True, "timeout": 5}),
+        ("put_nowait", [], {"item": None}),
+        ("put", ["d"], {"item": "e"}),
+        ("put", [], {}),
+        ("get", [True, 5], {"timeout": 5}),
+        ("get", [True], {"timeout": 5}),
+        ("get", [True], {"timeout": None}),
+        ("get", [1, 5], {}),
+        ("get", [False], {"timeout": 5}),
+        ("get", [0, None], {}),
+    ]:
+        expected = outcome(getattr(plain, method), *arguments, **named)
+        assert outcome(call, method, *arguments, **named) == expected, (method, arguments, named)
 
 
 @pytest.mark.long
