@@ -237,7 +237,10 @@ class LocalRun(Run):
         missing = ", ".join(self._server.missing_peers())
         if not missing or self.leader() is not None:
             return ""
-        return f"{self.name} has no leader and cannot reach {missing}; a majority of the voters must be running"
+        cause = f"{self.name} has no leader and cannot reach {missing}"
+        if advice := self._advice_on_moving():
+            return f"{cause}. {advice}"
+        return f"{cause}; a majority of the voters must be running"
 
     def listens(self, timeout_s: float) -> bool:
         """Return whether the other nodes can reach this one within `timeout_s`. Raises if the node did not start."""
@@ -272,9 +275,23 @@ class LocalRun(Run):
             return alarm
         if not missing:
             return "it reaches the other members, but no majority of them has admitted it and brought it up to date"
+        if advice := self._advice_on_moving():
+            return f"it found no majority of its cluster: {missing}. {advice}"
         return (
             f"it found no majority of its cluster: {missing}. A new cluster needs all of its members, an existing one "
             "a majority; start them, or raise timeout"
+        )
+
+    def _advice_on_moving(self) -> str:
+        """Return what to do if `cluster` differs from the stored addresses, or else an empty string."""
+        moved = self._server.readdressed_peers()
+        if not moved:
+            return ""
+        listed = ", ".join(f"{name} at {address}" for name, address in moved.items())
+        return (
+            f"These stored addresses differ from cluster= ({listed}), which is used only to form a cluster. If the "
+            "members have moved, start each once with join= and the new address of another, here "
+            f'join="{moved[min(moved)]}". Otherwise a majority must run at the stored addresses'
         )
 
     @property

@@ -221,6 +221,18 @@ class Server:
             if member.id in view.voting and member.id != self._settings.name and not io.network.connected(member.id)
         }
 
+    def readdressed_peers(self) -> dict[str, Address]:
+        """Return the unreachable members for which `cluster` has another address than the log. Thread-safe."""
+        io, listed = self._io, self._settings.cluster or {}
+        if io is None or self._node is None:
+            return {}
+        return {
+            member.id: listed[member.id]
+            for member in self._node.replica.raft.view.configuration.members
+            if member.id in listed and str(listed[member.id]) != member.peer_address
+            if member.id != self._settings.name and not io.network.connected(member.id)
+        }
+
     @property
     def storage_busy(self) -> bool:
         """Whether the stopped node is still working in its data directory, because the disk hangs."""
