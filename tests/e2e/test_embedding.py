@@ -202,3 +202,32 @@ def test_examples_are_short(example: Path) -> None:
     text = example.read_text(encoding="utf-8")
     for part in text.split("\n\n\n") if example.stem.endswith("_patterns") else [text]:
         assert len(part.splitlines()) < 80
+
+
+@pytest.mark.long
+def test_the_guides_three_programs_survive_a_kill(tmp_path: Path) -> None:
+    guide = (ROOT / "docs/guides/embedding.md").read_text(encoding="utf-8")
+    [program] = re.findall(r"```python3\n(.*?)```", guide, re.DOTALL)
+    for number, port in enumerate(Ports.free(3).peer, 1):
+        program = program.replace(f":710{number}", f":{port}")
+
+    def start(name: str) -> subprocess.Popen[bytes]:
+        with (tmp_path / name).open("w") as output:
+            process = stack.enter_context(
+                subprocess.Popen([sys.executable, "-c", program, name], cwd=tmp_path, stdout=output)
+            )
+        stack.callback(process.kill)
+        return process
+
+    def ticks(of: str, seen_by: str) -> int:
+        return max(map(int, re.findall(rf"'{of}': (\d+)", (tmp_path / seen_by).read_text())), default=0)
+
+    with ExitStack() as stack:
+        first, _, _ = map(start, ("n1", "n2", "n3"))
+        wait_until("a tick", lambda: ticks("n1", seen_by="n2"), DEADLINE_SECONDS)
+        first.kill()
+        first.wait()
+        later = ticks("n3", seen_by="n3") + 2
+        wait_until("ticks after the kill", lambda: ticks("n3", seen_by="n2") >= later, DEADLINE_SECONDS)
+        start("n1")
+        wait_until("the restarted program", lambda: ticks("n3", seen_by="n1") >= later, DEADLINE_SECONDS)
