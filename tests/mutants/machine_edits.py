@@ -4,10 +4,16 @@ from raftkv.objects.machine import programs, proxy
 from raftkv.objects.machine import state as machine_state
 from raftkv.objects.machine.definition import Method
 from raftkv.objects.machine.state import MachineState
-from raftkv.objects.machine.typed_snapshots import corrections
+from raftkv.objects.machine.typed_snapshots import corrections, migration
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects.machine import test_call_history, test_harmless_edits, test_short_journal, test_typed_snapshot_edits
+from tests.objects.machine import (
+    test_call_history,
+    test_edit_table,
+    test_harmless_edits,
+    test_short_journal,
+    test_typed_snapshot_edits,
+)
 
 _REPLAY = Checks((test_harmless_edits.test_without_a_comparison_of_the_state_arguments_and_results_decide,))
 
@@ -59,3 +65,27 @@ def a_history_outlives_a_migration(patch):
         state._history = saved.history
 
     patch.setattr(MachineState, "_load", load_and_keep)
+
+
+@plant("class-change", by=Checks((test_edit_table.test_a_hook_that_rejects_the_data_is_not_overruled,)))
+def a_replay_overrules_the_hook(patch):
+    """Records are lost although the hook has raised."""
+    patch.setattr(machine_state, "is_rejection", lambda error: False)
+
+
+@plant("class-change", by=Checks((test_edit_table.test_accepted_changes_keep_the_calls_of_a_retired_command,)))
+def a_replay_drops_a_call_that_raises(patch):
+    """The data of a retired command disappears."""
+    apply_call = MachineState._apply_call
+
+    def apply_and_succeed(state, call, time_ms):
+        apply_call(state, call, time_ms)
+        return machine_state.Returned(None)
+
+    patch.setattr(MachineState, "_apply_call", apply_and_succeed)
+
+
+@plant("class-change", by=Checks((test_typed_snapshot_edits.test_a_hook_cannot_calculate_with_text,)))
+def a_hook_repeats_the_text_of_a_decimal(patch):
+    """Twice 1.50 is stored as '1.501.50'."""
+    patch.setattr(migration, "_QUANTITY_CARRIER", migration._CARRIERS[str])

@@ -47,7 +47,8 @@ class Machine(MachineBase):
             check: Before sending a command, run it on two copies of the state and reject it if the results differ. By
                 default this is on in Python's development mode (``python -X dev``).
             accept_changes: If past calls have other effects with this class than they had, keep the new effects
-                instead of refusing. This rewrites history, and stops the programs that have the old state.
+                instead of refusing. This rewrites history, and stops the programs that have the old state. If a call
+                that the snapshot covers now raises, the snapshot is kept instead, with a warning.
 
         Returns:
             A proxy with the methods of the class. A command returns once this process has applied it. A query reads

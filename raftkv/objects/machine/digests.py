@@ -73,6 +73,14 @@ def difference(one: Digest, other: Digest) -> str | None:
     return None
 
 
+def unmatched_paths(one: Digest, other: Digest) -> set[str]:
+    """Return the paths of `one` that have other values in `other`. A path that was only renamed does not count."""
+    renamed = {other[path] >> 1 for path in other.keys() - one.keys()}
+    changed = {path for path in one.keys() & other.keys() if one[path] >> 1 != other[path] >> 1}
+    missing = {path for path in one.keys() - other.keys() if not one[path] & 1}
+    return {path for path in changed | missing if one[path] >> 1 not in renamed}
+
+
 def _split(column: _Column, columns: list[_Column]) -> object:
     """Return what describes the values themselves, and add their contents to `columns`."""
     values = column.values

@@ -84,13 +84,21 @@ def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool, accep
 
 
 def lost_types(saved: TypedSaved, loaded: Loaded) -> list[str]:
-    """Return the classes and fields of a typed snapshot whose values were loaded without their types."""
-    if loaded.corrector is None:
+    """Return the classes and fields whose values were loaded without their types."""
+    if has_own_format(type(loaded.machine)):
         return []
-    lost = sorted(loaded.corrector.left_plain)
+    lost = [] if loaded.corrector is None else sorted(loaded.corrector.left_plain)
     if path := undeclared_field(saved.shape or {}, definition_of(type(loaded.machine)).shape):
         lost.append(f"the field {path}")
     return lost
+
+
+def is_rejection(error: UnknownFormat) -> bool:
+    """Return whether `load` raised `error` because the hook rejected the data.
+
+    A TypeError or an AttributeError is what a hook raises if it expects typed values, and gets plain ones.
+    """
+    return error.__cause__ is not None and not isinstance(error.__cause__, TypeError | AttributeError)
 
 
 def _migrated(

@@ -13,6 +13,7 @@ Invariants:
 - A process that lacks the code for a record stops following. It never skips or guesses.
 - A process in which a call has another effect than the journal records stops following (see `outcomes`).
 - A migration, or an accepted change of the class, begins a new *generation* of the state and stops older programs.
+- A replay of the calls that a snapshot covers drops none of them, and logs a warning if it changes the data.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBro
 from raftkv.events import event_logger
 from raftkv.objects.machine.alias_check import check_restorable
 from raftkv.objects.machine.definition import MachineBase, Method, definition_of, has_own_format
-from raftkv.objects.machine.digests import difference, result_digest
+from raftkv.objects.machine.digests import difference, result_digest, unmatched_paths
 from raftkv.objects.machine.hidden_state import HiddenState
-from raftkv.objects.machine.loading import Loaded, fields_of, load, lost_types, restored, state_digest
+from raftkv.objects.machine.loading import Loaded, fields_of, is_rejection, load, lost_types, restored, state_digest
 from raftkv.objects.machine.outcomes import Outcomes
 from raftkv.objects.machine.records import (
     TYPED_SNAPSHOTS,
@@ -46,7 +47,7 @@ from raftkv.objects.machine.records import (
 )
 from raftkv.objects.machine.records import Call as Call
 from raftkv.objects.machine.saving import serialise
-from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
+from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter, undeclared_field
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 from raftkv.objects.machine.type_check import changed_type
 from raftkv.objects.machine.typed_snapshots import call_history
@@ -66,6 +67,12 @@ _CHECKED_BYTES_PER_CALL: Final = 1 << 10
 """A state of up to this size is compared after every call, and one of n times this size after every nth."""
 _CHECKED_BYTES_PER_SECOND: Final = 100 << 10
 _MAX_DIGESTED_BYTES: Final = 16 << 20
+_LOST_TYPE_ADVICE: Final = "this program lacks that type, so do not run it beside programs that have it"
+_DECLARATION_ADVICE: Final = "stop the programs that lack this declaration; after a restart they would get plain values"
+_WAY_BACK: Final = (
+    "check the data; to take this back, run `raftkv backup create DEST --at MOMENT` with a moment before this event "
+    "while the cluster's history has it (an hour by default), and restore that backup"
+)
 
 _events = event_logger()
 
@@ -288,45 +295,75 @@ class MachineState:
             return
         try:
             loaded = load(self._kind, saved, may_migrate=self.opening, accept_changes=accept_changes)
-        except UnknownFormat:
-            if self._rebuild(saved):
+        except UnknownFormat as error:
+            if self._rebuild(saved, refusal=error):
                 return
             raise
         if not loaded.migrated and lost_types(saved, loaded) and self._rebuild(saved):
             return
         for name in lost_types(saved, loaded):
-            self._report_conversion(f"values of {name} do not fit this program, and are restored without their type")
+            self._report_conversion(f"values of {name} are restored without their type; {_LOST_TYPE_ADVICE}")
+        if saved.types is not None and not loaded.migrated:
+            self._report_declaration(saved)
         self._start_from(loaded, None if loaded.migrated else saved.history)
 
     def _start_from(self, loaded: Loaded, history: CallHistory | None) -> None:
         self.machine, self._saved, self._corrector, self.rewritten = loaded
         self._history, self._replay, self._replay_bytes, self._outside_fields = history, [], 0, None
 
-    def _rebuild(self, saved: TypedSaved, *, accept_changes: bool = False) -> bool:
-        """Replay the history of `saved`, and return whether the result was adopted.
+    def _rebuild(
+        self, saved: TypedSaved, *, accept_changes: bool = False, refusal: UnknownFormat | None = None
+    ) -> bool:
+        """Replay the call history of `saved`, and return whether the result was adopted.
 
         As in the journal, it must have the same data, unless changes are accepted or its start was migrated.
+        `refusal` says why `saved` itself did not load. If the hook rejected it, every saved value must survive.
         """
-        history = saved.history
-        if history is None or not history.chunks or saved.digest is None:
+        if saved.history is None or not saved.history.chunks or saved.digest is None:
             return False
-        replayed = MachineState(self._kind, accept_changes=accept_changes)
-        replayed._active = self._active
-        start = TypedSaved({}, 0, history.state, history.shape, history.digest)
         try:
-            replayed._start_from(load(self._kind, start, may_migrate=self.opening), None)
-            for call, time_ms in call_history.calls_in(history):
-                if isinstance(replayed._apply_call(call, time_ms), Raised) and not accept_changes:
-                    return False
-            differs = difference(saved.digest, state_digest(replayed.machine)) is not None
-        except (UnknownFormat, KeyError, TypeError, ValueError, OverflowError, RecursionError):
-            return False  # the problem with the snapshot itself is the one to report
+            replayed = self._replayed(saved.history, accept_changes)
+            digest = state_digest(replayed.machine)
+        except (UnknownFormat, KeyError, TypeError, ValueError, OverflowError, RecursionError) as error:
+            if accept_changes:  # otherwise, the problem with the snapshot itself is the one to report
+                _events.warning("calls_not_replayed", machine=self._kind.__name__, reason=str(error))
+            return False
+        differs = difference(saved.digest, digest) is not None
         if differs and not (accept_changes or replayed.rewritten):
             return False
+        lost = unmatched_paths(saved.digest, digest)
+        if lost and refusal is not None and is_rejection(refusal):
+            return False
+        if differs or replayed.rewritten:
+            cause = "accept_changes=True" if accept_changes else refusal or "the snapshot would lose types"
+            self._report_replay(lost | unmatched_paths(digest, saved.digest), str(cause))
         self._start_from(Loaded(replayed.machine, replayed._saved, replayed._corrector, differs), replayed._history)
         self._replay, self._replay_bytes = replayed._replay, replayed._replay_bytes
         self._outside_fields = replayed._outside_fields
         return True
+
+    def _replayed(self, history: CallHistory, accept_changes: bool) -> MachineState:
+        """Return the state to which `history` leads in this class. Raise `UnknownFormat` if a call fails."""
+        replayed = MachineState(self._kind, accept_changes=accept_changes)
+        replayed._active = self._active
+        start = TypedSaved({}, 0, history.state, history.shape, history.digest)
+        replayed._start_from(load(self._kind, start, may_migrate=self.opening), None)
+        for call, time_ms in call_history.calls_in(history):
+            outcome = replayed._apply_call(call, time_ms)
+            if isinstance(outcome, Raised):
+                raise UnknownFormat(f"a call of {call.command} that succeeded now raises {outcome.error!r}")
+        return replayed
+
+    def _report_replay(self, changed: set[str], reason: str) -> None:
+        fields = ", ".join(sorted(changed)) or "none"
+        _events.warning(
+            "state_recomputed", machine=self._kind.__name__, changed_fields=fields, reason=reason, advice=_WAY_BACK
+        )
+
+    def _report_declaration(self, saved: TypedSaved) -> None:
+        """Warn if the class that wrote `saved` would lose a type in the snapshots of this one."""
+        if path := undeclared_field(self._definition.shape, saved.shape or {}):
+            _events.warning("type_declared", machine=self._kind.__name__, field=path, advice=_DECLARATION_ADVICE)
 
     # Comparing states.
 

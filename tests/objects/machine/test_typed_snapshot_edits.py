@@ -5,6 +5,7 @@ import sys
 from collections import Counter, namedtuple
 from copy import deepcopy
 from dataclasses import dataclass, make_dataclass
+from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -159,6 +160,43 @@ def test_a_migration_gets_plain_values_and_those_that_it_moves_keep_their_types(
 
     machine = reopened({"id": ID, "price": PRICE, "tags": {PRICE}}, release(), release(field="moved", hook=hook))
     assert machine.moved == [{"id": 1, "price": PRICE, "tags": {PRICE, "new"}}, 2 * PRICE, "1.50"]
+
+
+def migrated(value, convert):
+    """Return what a hook that applies `convert` makes of `value`."""
+    new = release(field="moved", hook=lambda saved: {"moved": convert(saved["part"])})
+    return reopened(value, release(), new).moved
+
+
+@pytest.mark.parametrize("value", [ID, PRICE, date.min, *Enum("Mixed", {"A": "a", "B": 1, "C": 0.5, "D": b"d"})])
+def test_in_a_hook_a_scalar_equals_its_original_and_its_plain_form(value, monkeypatch):
+    plain, unrelated = msgspec.msgpack.decode(msgspec.msgpack.encode(value)), Enum("Size", "S M L")
+
+    def compare(got):
+        assert got == value == got == plain
+        assert got in {plain}
+        assert not isinstance(value, Enum) or type(value)(got) is value
+        return [got != value, got != plain, got == unrelated.S]
+
+    monkeypatch.setitem(globals(), "Mixed", type(value))
+    assert migrated(value, compare) == [False] * 3
+
+
+def test_a_hook_cannot_calculate_with_text():
+    for value in PRICE, timedelta(1):
+        for calculate in (lambda got: 2 * got), (lambda got: got * 2), (lambda got: got + got):
+            with pytest.raises(UnknownFormat, match="as text"):
+                migrated(value, calculate)
+        assert migrated(value, partial(msgspec.convert, type=type(value))) == value
+    assert migrated(PRICE, lambda got: "EUR " + got + "!") == "EUR 1.50!"
+
+
+def test_a_hook_orders_decimals_by_value():
+    def compare(got):
+        ten, nine = got
+        return [nine < ten, nine <= ten, ten > nine, ten >= nine, max(got)]
+
+    assert migrated([Decimal(10), Decimal(9)], compare) == [True, True, True, True, Decimal(10)]
 
 
 def test_every_type_survives_a_migration():

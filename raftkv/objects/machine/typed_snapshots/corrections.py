@@ -179,6 +179,10 @@ class Corrector:
         except (ValueError, TypeError, LookupError, NameError, ArithmeticError, RecursionError) as error:
             raise ValidationError(f"the stored types do not fit the state: {error!r}") from error
 
+    def corrected_scalar(self, correction: Correction, plain: object) -> object:
+        """Return the value that was stored as `plain`, or `plain` itself if its enum or member is gone."""
+        return self._apply(correction, plain, UNTYPED)
+
     def _apply(self, correction: Correction | None, loaded: Any, place: Place) -> Any:
         if correction is None:
             return loaded

@@ -2,29 +2,85 @@
 
 The hook gets plain values, as from any snapshot. Each that has a correction is an instance of a subclass which holds it,
 so a value gets its type back wherever the hook moves it. A value that the hook creates keeps its own type.
+
+A hook may take such a scalar for the original. So it equals the original, and arithmetic on its text is refused.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime
-from typing import Any, Final
+from datetime import datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Final, NoReturn
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
 from raftkv.objects.machine.definition import MachineBase
 from raftkv.objects.machine.records import Correction, Types
-from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Finder
+from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder
 from raftkv.objects.machine.typed_snapshots.state_parts import keys_by_step, parts_by_step, step_of
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import as_stored
 
+
+class _Scalar:
+    """Mixin for a plain scalar that also equals the `original`, such as an enum's member or a UUID."""
+
+    original: Any
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, Enum) and type(self.original) in _SCALARS:  # the new class does not name its enum
+            other = other.value
+        return bool(self.original == other) or super().__eq__(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return super().__hash__()
+
+
+class _QuantityText(_Scalar, str):
+    """The text of a Decimal or timedelta. A plain str would be repeated, concatenated, and sorted by its digits."""
+
+    def __mul__(self, other: object) -> NoReturn:
+        self._refuse()
+
+    def __rmul__(self, other: object) -> NoReturn:
+        self._refuse()
+
+    def __add__(self, other: str) -> str:
+        if isinstance(other, _QuantityText):
+            self._refuse()
+        return str(self) + other
+
+    def __lt__(self, other: str) -> bool:
+        return self.original < other.original if isinstance(other, _QuantityText) else super().__lt__(other)
+
+    def __le__(self, other: str) -> bool:
+        return self.original <= other.original if isinstance(other, _QuantityText) else super().__le__(other)
+
+    def __gt__(self, other: str) -> bool:
+        return self.original > other.original if isinstance(other, _QuantityText) else super().__gt__(other)
+
+    def __ge__(self, other: str) -> bool:
+        return self.original >= other.original if isinstance(other, _QuantityText) else super().__ge__(other)
+
+    def _refuse(self) -> NoReturn:
+        name = type(self.original).__name__
+        raise TypeError(f"migrate_state gets a {name} as text; call msgspec.convert(value, {name}) first")
+
+
+_SCALARS: Final = (str, int, float, bytes)
 _CARRIERS: Final[dict[type, type]] = {
-    kind: type(kind.__name__, (kind,), {}) for kind in (str, int, float, bytes, list, tuple, dict)
+    **{kind: type(kind.__name__, (_Scalar, kind), {}) for kind in _SCALARS},
+    **{kind: type(kind.__name__, (kind,), {}) for kind in (list, tuple, dict)},
 }
-_PLAIN: Final = {carrier: kind for kind, carrier in _CARRIERS.items()}
+_QUANTITY_CARRIER: Final = type("str", (_QuantityText,), {})
+_PLAIN: Final[dict[type, type]] = {carrier: kind for kind, carrier in _CARRIERS.items()} | {_QUANTITY_CARRIER: str}
 
 
 def migrate(
@@ -32,27 +88,35 @@ def migrate(
 ) -> tuple[bytes, Types]:
     """Return the state that `hook` makes of `state`, and its types."""
     finder = Finder(kind, types)
-    result = hook(_attached(msgpack.decode(state), Correction(parts=types.fields)))
+    corrector = Corrector(kind, types, migrated=True)
+    result = hook(_attached(msgpack.decode(state), Correction(parts=types.fields), corrector))
     plain, correction = _detached(result, finder)
     return msgpack.encode(plain), finder.types(correction)
 
 
-def _attached(value: Any, correction: Correction | None) -> Any:
+def _attached(value: Any, correction: Correction | None, corrector: Corrector) -> Any:
     """Return `value` with each corrected part in a carrier."""
     if correction is None:
         return value
-    parts = {step: _attached(part, correction.parts.get(step)) for step, part in parts_by_step(value).items()}
+    parts = {
+        step: _attached(part, correction.parts.get(step), corrector) for step, part in parts_by_step(value).items()
+    }
     if isinstance(value, dict):
         keys = keys_by_step(value)
-        value = {_attached(keys[step], correction.keys.get(step)): parts[step] for step in correction.order or keys}
+        value = {
+            _attached(keys[step], correction.keys.get(step), corrector): parts[step]
+            for step in correction.order or keys
+        }
     elif isinstance(value, list | tuple):
         value = type(value)(parts.values())
     elif isinstance(value, datetime):  # the same instant, in its own zone
         return tagged_json.decode(correction.data)
     if correction.tag is None or type(value) not in _CARRIERS:
         return value
-    carrier = _CARRIERS[type(value)](value)
-    carrier.correction = correction
+    original = corrector.corrected_scalar(correction, value) if type(value) in _SCALARS else None
+    is_quantity = isinstance(value, str) and isinstance(original, Decimal | timedelta)
+    carrier = _QUANTITY_CARRIER(value) if is_quantity else _CARRIERS[type(value)](value)
+    carrier.correction, carrier.original = correction, original
     return carrier
 
 
