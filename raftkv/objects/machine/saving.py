@@ -14,8 +14,9 @@ from raftkv.objects.machine.definition import MachineBase, definition_of, has_ow
 from raftkv.objects.machine.digests import difference
 from raftkv.objects.machine.hidden_state import lost_attribute
 from raftkv.objects.machine.loading import fields_of, restored, state_digest
-from raftkv.objects.machine.records import Correction
+from raftkv.objects.machine.records import CallHistory, Correction
 from raftkv.objects.machine.type_check import changed_type
+from raftkv.objects.machine.typed_snapshots import call_history
 from raftkv.objects.machine.typed_snapshots.corrections import BUILT_IN, Corrector, Finder, place_of_state
 
 
@@ -40,6 +41,13 @@ def serialise(machine: MachineBase) -> Serialised:
         if has_own_format(type(machine)):
             raise
     return _with_types(machine)
+
+
+def begin_history(kind: type[MachineBase], state: bytes) -> CallHistory | None:
+    """Return a call history that starts at the plain `state`, or None if that is too large."""
+    if len(state) > call_history.MAX_BYTES:
+        return None
+    return CallHistory(state, definition_of(kind).shape, state_digest(restored(kind, state)), [])
 
 
 def _with_types(machine: MachineBase) -> Serialised:

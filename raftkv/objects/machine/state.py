@@ -46,7 +46,7 @@ from raftkv.objects.machine.records import (
     TypedSaved,
 )
 from raftkv.objects.machine.records import Call as Call
-from raftkv.objects.machine.saving import serialise
+from raftkv.objects.machine.saving import begin_history, serialise
 from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter, undeclared_field
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 from raftkv.objects.machine.type_check import changed_type
@@ -516,7 +516,7 @@ class MachineState:
         if corrector is None:
             self._history = None
         else:
-            earlier = call_history.begin(self._kind, self._saved) if self._corrector is None else self._history
+            earlier = begin_history(self._kind, self._saved) if self._corrector is None else self._history
             self._history = call_history.extended(earlier, self._replay)
         self._saved, self._corrector = state, corrector
         self._report_conversion(conversion)

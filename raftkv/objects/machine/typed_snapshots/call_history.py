@@ -14,8 +14,6 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from raftkv.errors import UnknownFormat
-from raftkv.objects.machine.definition import MachineBase, definition_of
-from raftkv.objects.machine.loading import restored, state_digest
 from raftkv.objects.machine.records import Call, CallHistory
 
 MAX_BYTES: Final = 512 << 10
@@ -23,13 +21,6 @@ MAX_BYTES: Final = 512 << 10
 _CHUNK_BYTES: Final = 2 << 10
 """A smaller chunk is compressed again together with the next calls."""
 _calls: Final = msgpack.Decoder(list[tuple[Call, int]])
-
-
-def begin(kind: type[MachineBase], state: bytes) -> CallHistory | None:
-    """Return a history that starts at the plain `state`, or None if that is too large."""
-    if len(state) > MAX_BYTES:
-        return None
-    return CallHistory(state, definition_of(kind).shape, state_digest(restored(kind, state)), [])
 
 
 def extended(history: CallHistory | None, calls: list[tuple[Call, int]]) -> CallHistory | None:
