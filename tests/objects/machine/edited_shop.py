@@ -6,7 +6,9 @@ An edit is a dict that maps old text to new text.
 import sys
 from contextlib import contextmanager
 from decimal import Decimal
-from types import ModuleType
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from msgspec import msgpack
 from msgspec.structs import replace
@@ -63,12 +65,16 @@ def release(edit, hook=""):
         source = source.replace(old, new)
     if hook:
         source += f"\n    @staticmethod\n    def migrate_state(s):\n        {hook}\n        return s\n"
-    module = sys.modules["edited_shop"] = ModuleType("edited_shop")
-    try:
-        exec(source, vars(module))  # noqa: S102
-        yield module.Shop
-    finally:
-        del sys.modules["edited_shop"]
+    with TemporaryDirectory() as directory:
+        path = Path(directory, "shop.py")
+        path.write_text(source)
+        spec = spec_from_file_location("edited_shop", path)
+        module = sys.modules[spec.name] = module_from_spec(spec)
+        try:
+            spec.loader.exec_module(module)
+            yield module.Shop
+        finally:
+            del sys.modules[spec.name]
 
 
 def first_snapshot(edit=None, *, has_history=True):
