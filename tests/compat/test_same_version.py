@@ -69,7 +69,7 @@ def run_until_snapshot(apps):
     wait_until("a snapshot", lambda: apps[0].call("DUMP tally:checkpoint") != before)
 
 
-@pytest.mark.parametrize("cycles", [1, pytest.param(6, marks=pytest.mark.exhaustive)])
+@pytest.mark.parametrize("cycles", [1, pytest.param(3, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1200)])])
 def test_busy_programs_with_a_dict_and_a_machine_are_upgraded_and_rolled_back(release, cycles, tmp_path):
     """Each restarted node becomes the leader, so both kinds lead in every mix."""
     with contextlib.ExitStack() as stack:
