@@ -70,6 +70,7 @@ from raftkv.sim.checkers.clock import ObservedClock
 from raftkv.sim.checkers.shutdown import ShutdownChecker
 from raftkv.sim.coverage.crash_points import point_of
 from raftkv.sim.coverage.probes import ProbedRaft
+from raftkv.sim.env.client_port import ClientPort
 from raftkv.sim.env.disk import Crashed, Survival
 from raftkv.sim.env.interpreter import ScriptedInterpreter
 from raftkv.sim.env.store import ModelEngine, ModelStore
@@ -446,6 +447,7 @@ class SimNode(Host):
             self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms, checker.probes
         )
         self._shutdown_checker = ShutdownChecker(self.name, checker.probes)
+        self._port: ClientPort | None = None
 
     def _config(self, identity: Identity, contacts: Sequence[Member]) -> NodeConfig:
         tuning = self.world.tuning
@@ -575,6 +577,8 @@ class SimNode(Host):
 
     def _begin_shutdown(self) -> None:
         self._shutdown_checker.started(self.replica.raft, self.now_ms)
+        if self._port is not None:
+            self._port.input_budget.stopping = True
         self._poll_shutdown()
 
     def _poll_shutdown(self) -> None:
@@ -582,7 +586,8 @@ class SimNode(Host):
         if not self.node.shutdown.finished:
             self.after(POLL_MS, self._poll_shutdown)
             return
-        self._shutdown_checker.finished(self.replica.raft, self._connected, self.now_ms)
+        on_sockets = 0 if self._port is None else self._port.unanswered
+        self._shutdown_checker.finished(self.replica.raft, self._connected, self.now_ms, on_sockets)
         with contextlib.suppress(StorageError):  # the next start scans the log anyway
             self.wal.close()
         self.node.close()
@@ -753,6 +758,13 @@ class SimNode(Host):
 
     # Clients.
 
+    @property
+    def port(self) -> ClientPort:
+        """The sockets of the running process. The methods below bypass them, which is faster."""
+        if self._port is None:
+            self._port = ClientPort(self, self.router, self.world.tuning.router.max_bytes, self.node.driver.wake)
+        return self._port
+
     def open_client(self, connection: int) -> None:
         """Open a client connection."""
 
@@ -762,11 +774,6 @@ class SimNode(Host):
 
         if self.serves:
             self.run(opened)
-
-    def half_close_client(self, connection: int) -> None:
-        """Close the client's sending side. That is also all that a node sees of a client that times out."""
-        if self.serves:
-            self.run(lambda: self.router.ended(connection))
 
     def close_client(self, connection: int) -> None:
         """Close a client connection."""
@@ -794,6 +801,8 @@ class SimNode(Host):
         self._shutdown_checker.replied(connection_id, len(replies) - pushes)
         if close:
             self._shutdown_checker.closed(connection_id)
+        if self._port is not None:
+            self._port.reply(connection_id, replies, protocol, close, pushes)
         try:
             self._replies.replied(self, connection_id, replies, close)
         except Violation as violation:  # the router would swallow it and close the connection

@@ -254,7 +254,7 @@ def draw_swarm(seed: int, rng: random.Random) -> Swarm:
         return with_shared_connections(swarm, sharing)
     resends = random.Random(f"resends of {seed}")
     if not is_rare_target and resends.random() < RESENDS:
-        return with_resenders(swarm, resends.choice((100, 200, 400)))
+        return with_resenders(swarm, resends.choice((100, 200, 400)), resends.choice((32 << 10, 64 << 10, 1 << 20)))
     return swarm
 
 
@@ -265,9 +265,14 @@ def _with_old_version(swarm: Swarm, seed: int) -> Swarm:
     return _with_databases_or_scripts(replace(swarm, old_version=version), seed)
 
 
-def with_resenders(swarm: Swarm, timeout_ms: int) -> Swarm:
-    """Return `swarm` with producers that time out, and with disks and an admission window that are too small for them."""
-    router = replace(swarm.tuning.router, large_write_cost=1_024, admission_window=1_024, abandon_ms=200)
+def with_resenders(swarm: Swarm, timeout_ms: int, max_bytes: int) -> Swarm:
+    """Return `swarm` with producers that time out, and with disks and an admission window that are too small for them.
+
+    With a memory budget `max_bytes` below about 128 KiB, their requests also wait in their sockets.
+    """
+    router = replace(
+        swarm.tuning.router, large_write_cost=1_024, admission_window=1_024, abandon_ms=200, max_bytes=max_bytes
+    )
     tuning = replace(swarm.tuning, router=router, fsync_us=(8_000, 15_000))
     return replace(swarm, tuning=tuning, resend_after_ms=timeout_ms)
 

@@ -15,7 +15,7 @@ from tests.mutants.registry import plant
 from tests.node import test_shutdown
 from tests.router.overload import test_departures
 from tests.server import test_input_budget
-from tests.sim.scenarios import RESENDS
+from tests.sim.scenarios import PAUSED_RESENDS, RESENDS
 
 _RESENDS = Simulations(("abandoned writes",), RESENDS)
 
@@ -44,6 +44,12 @@ def an_abandoned_write_follows_its_resend(patch: pytest.MonkeyPatch) -> None:
 def overtaking_in_the_socket_is_not_recorded(patch: pytest.MonkeyPatch) -> None:
     """A paused write is applied after its resend has taken the express lane."""
     patch.setattr(Departures, "overtakes", lambda departures, sender: None)
+
+
+@plant("load-waits", by=Simulations(("paused requests",), PAUSED_RESENDS))
+def paused_requests_are_never_read(patch: pytest.MonkeyPatch) -> None:
+    """They stay in their sockets after the burst."""
+    patch.setattr(InputBudget, "resume", lambda budget: False)
 
 
 @plant("abandoned-writes", by=Checks((test_departures.test_no_write_follows_a_dropped_one,)))

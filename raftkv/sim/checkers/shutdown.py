@@ -47,15 +47,15 @@ class ShutdownChecker:
         self._started_ms = now_ms
         self._probes.shuts_down(raft, has_requests=bool(+self._unanswered))
 
-    def finished(self, raft: Raft, connected: Collection[NodeId], now_ms: int) -> None:
-        """Check the node as it stops.
+    def finished(self, raft: Raft, connected: Collection[NodeId], now_ms: int, on_sockets: int = 0) -> None:
+        """Check the node as it stops. `on_sockets` counts the unanswered requests of its `ClientPort`.
 
         Raises:
             Violation: it stops too early.
         """
         if now_ms - self._started_ms >= DRAIN_TIMEOUT_MS:
             return
-        if waiting := (+self._unanswered).total():
+        if waiting := (+self._unanswered).total() + on_sockets:
             raise Violation("shutdown drains", f"{self._name} stops with {waiting} requests unanswered")
         if raft.role is Role.LEADER and (voters := sorted(set(connected) & set(raft.view.voting))):
             raise Violation("shutdown transfers", f"{self._name} stops as leader although {voters} are connected")

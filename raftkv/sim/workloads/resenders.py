@@ -1,12 +1,13 @@
 """Simulated producers of large writes, which hang up after a timeout and resend on a new connection.
 
-They all use one node, so that its admission queue grows. Each job is a few writes, submitted separately. Some producers
+They all use one node, so that its queues grow. Each job is a pipeline, sent through a simulated socket. Some producers
 half-close at once instead, as `nc` does, and some wait for as long as it takes. The checks are:
 
 - An acknowledged write happened, and a refused one never does.
 - A write is dropped only if its client has hung up, and then no later write of its connection happens.
 - A process never applies an abandoned write after a resend that it has acknowledged, unless the write had timed out
   on its way to the log.
+- No request stays in its socket after the burst.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from msgspec import Struct
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.router.overload.departures import ABANDONED
 from raftkv.sim.checkers.model import TAG, Model
+from raftkv.sim.env.client_port import Socket
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Trace, Violation
@@ -30,11 +32,13 @@ _PRODUCERS: Final = 24
 _PADDING: Final = b"." * 600
 _PAUSE_US: Final = (1_000, 20_000)
 _BURST_US: Final = 2_000_000
+_DRAIN_US: Final = 30_000_000
 
 
 class _Attempt(Struct):
     node: SimNode
     start_count: int
+    socket: Socket
     tags: list[bytes]
     earlier: list[_Attempt]
     """The abandoned attempts of the same job."""
@@ -83,10 +87,8 @@ class Resenders:
         connection = next(self._numbers)
         count = len(earlier[0].tags) if earlier else self._rng.choice((1, 1, 2))
         tags = [b"%s%d:%s" % (TAG, next(self._numbers), _PADDING) for _ in range(count)]
-        self._open[connection] = _Attempt(node, node.start_count, tags, earlier, [])
-        node.open_client(connection)
-        for tag in tags:
-            node.submit(connection, [[b"SET", b"job", tag]])
+        socket = node.port.connect(connection, [[b"SET", b"job", tag] for tag in tags])
+        self._open[connection] = _Attempt(node, node.start_count, socket, tags, earlier, [])
         kind = self._rng.choices(("times out", "half-closes", "waits"), (18, 1, 1))[0]
         if kind == "times out":
             self._schedule.after(self._timeout_us, lambda: self._hang_up(connection, resend=True))
@@ -97,7 +99,7 @@ class Resenders:
         attempt = self._open.get(connection)
         if attempt is not None:
             attempt.hung_up, attempt.resent = True, resend
-            attempt.node.half_close_client(connection)
+            attempt.socket.hang_up(resets=resend and self._rng.random() < 0.5)
             if resend:
                 self._send_later([*attempt.earlier, attempt])
 
@@ -114,7 +116,7 @@ class Resenders:
             attempt.replies.append(reply)
         if close or len(attempt.replies) == len(attempt.tags):
             self._finish(connection)
-            self._schedule.after(1, lambda: node.close_client(connection))
+            attempt.socket.close()
 
     def _check_reply(self, attempt: _Attempt, reply: Reply) -> None:
         tag = attempt.tags[len(attempt.replies)]
@@ -135,6 +137,7 @@ class Resenders:
 
     def _finish(self, connection: int) -> None:
         attempt = self._open.pop(connection)
+        self._counts["paused jobs"] += attempt.socket.was_paused
         if not attempt.resent:
             self._send_later([])
             if attempt.replies == [OK] * len(attempt.tags):
@@ -147,12 +150,20 @@ class Resenders:
                 self._finish(connection)
         self._others.node_died(node)
 
+    def _check_all_are_read(self) -> None:
+        deadline_us = self._schedule.now_us + _DRAIN_US
+        while unread := sum(attempt.socket.has_unread_input for attempt in self._open.values()):
+            if self._schedule.now_us >= deadline_us:
+                raise Violation("paused requests", f"{unread} jobs are still in their sockets")
+            self._schedule.run_until(self._schedule.now_us + _DRAIN_US // 100)
+
     def check(self) -> None:
         """Count the acknowledged jobs and their duplicates, and check the order of those.
 
         Raises:
-            Violation: An abandoned write was applied after its resend.
+            Violation: An abandoned write was applied after its resend, or a request is never read.
         """
+        self._check_all_are_read()
         effects = self._model.effects
         for resend in self._acknowledged:
             self._counts["acknowledged jobs"] += 1
