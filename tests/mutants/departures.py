@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from raftkv.router.frontend.front_end import FrontEnd
+from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.overload.departures import Departures
 from raftkv.router.overload.input_budget import InputBudget
 from raftkv.router.overload.large_writes import WriteAdmission
@@ -52,7 +53,20 @@ def paused_requests_are_never_read(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(InputBudget, "resume", lambda budget: False)
 
 
-@plant("abandoned-writes", by=Checks((test_departures.test_no_write_follows_a_dropped_one,)))
+@plant("after-dropped-write", by=_RESENDS)
+def a_message_announces_a_dropped_write(patch: pytest.MonkeyPatch) -> None:
+    """Only writes are refused after a dropped one."""
+    patch.setattr(Issuer, "has_dropped_write", lambda issuer, connection: False)
+
+
+@plant("after-dropped-write", by=_RESENDS)
+def a_transaction_announces_a_dropped_write(patch: pytest.MonkeyPatch) -> None:
+    """A transaction of local commands is executed, because it does not pass admission control."""
+    has_dropped = Issuer.has_dropped_write
+    patch.setattr(Issuer, "has_dropped_write", lambda self, one: has_dropped(self, one) and not one.transaction.items)
+
+
+@plant("after-dropped-write", by=Checks((test_departures.test_no_write_follows_a_dropped_one,)))
 def a_pipeline_continues_after_a_dropped_write(patch: pytest.MonkeyPatch) -> None:
     """Only the writes that are queued at that moment are dropped."""
     tick = WriteAdmission.tick

@@ -189,6 +189,7 @@ RULES: dict[str, str] = {
     "pop-delivery": "a popped element reaches its client, unless it disconnects or the outcome is lost",
     "load-waits": "under load, a Redis client's requests wait, in bounded memory and without deadlock",
     "abandoned-writes": "a write is dropped only after its client has hung up, and never follows its resend",
+    "after-dropped-write": "after a dropped write, nothing later on its connection takes effect",
     "reply-window": "pops are issued only as fast as their replies are read",
     "request-nesting": "a nested request is refused before it is parsed",
     # Autopilot

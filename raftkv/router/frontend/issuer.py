@@ -71,6 +71,10 @@ class Issuer:
         """Return whether a request that is no write may be dispatched before the connection's writes are answered."""
         return connection.is_plain and not self._writes.is_congested
 
+    def has_dropped_write(self, connection: Connection) -> bool:
+        """Return whether admission control has dropped a write of `connection`. It then refuses all later ones."""
+        return connection.id in self._overload.departures.dropped
+
     def write(self, connection: Connection, commands: list[Command], sizes: list[int], deadline_ms: int) -> None:
         """Issue consecutive writes of `sizes` bytes each."""
         limit = self._settings.max_entry_bytes

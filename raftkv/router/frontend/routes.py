@@ -24,6 +24,7 @@ from raftkv.router.frontend.transaction_quota import WAIT as NO_MEMORY
 from raftkv.router.frontend.transactions import ABORTED, Transactions, needs_log, publishes
 from raftkv.router.frontend.transactions import NAMES as TRANSACTION_NAMES
 from raftkv.router.ordering import Wait
+from raftkv.router.overload.departures import ABANDONED
 from raftkv.router.pubsub.feature import PUBLISHING, SUBSCRIBING
 
 
@@ -54,7 +55,7 @@ class Routes:
 
     Args:
         context: the parts that local commands wait for.
-        issuer: knows whether the log is congested.
+        issuer: knows whether the log is congested, and whose writes were dropped.
         between: decides which reads are worth logging.
         transactions: knows the limits of a transaction.
         barrier: orders published messages after acknowledged writes.
@@ -87,6 +88,7 @@ class Routes:
         """Return the route of the request at `pending.position`, its reason to wait, or its error.
 
         After MULTI, `command` is only the request's `Spec`. `refusal` fails whatever reads or writes.
+        After a dropped write (overload/departures.py), local commands fail here, and writes in admission control.
 
         ::
 
@@ -159,6 +161,8 @@ class Routes:
             return pending.too_new
         if not (connection.order.idle or self._may_overtake(connection, command)):
             return Wait.ANSWERS
+        if self._issuer.has_dropped_write(connection) and not _is_never_dropped(command):
+            return ABANDONED
         if name in PUBLISHING:
             if refusal is None and not self._barrier.passes(connection, pending.deadline_ms):
                 return Wait.PUBLISH_BARRIER
@@ -221,6 +225,13 @@ class Routes:
             return Route.TRANSACTION
         if not connection.order.idle:
             return Wait.ANSWERS
+        if self._issuer.has_dropped_write(connection):
+            return ABANDONED
         if publishes(connection.transaction.items or ()) and not self._barrier.passes(connection, deadline_ms):
             return Wait.PUBLISH_BARRIER
         return Route.TRANSACTION
+
+
+def _is_never_dropped(command: ConnectionCommand) -> bool:
+    """Return whether a client that has half-closed may need `command` to interpret its replies, or to find their end."""
+    return command.name in INDEPENDENT or command.name == "quit" or changes_replies(command)

@@ -13,7 +13,8 @@ client that has outlasted those timeouts is *patient*, and is served again.
 
 Invariants:
 
-- After a dropped write, all later writes of its connection are dropped too.
+- After a dropped write, nothing later on its connection takes effect. Admission control refuses the writes, and
+  frontend/routes.py the local commands, such as PUBLISH.
 - A queued write is overtaken only if its client has been seen to wait without hanging up, or if it has waited
   in its socket. There a hang-up is invisible, because it follows the unread input.
 """
@@ -91,7 +92,7 @@ class Departures:
         self._dropping = False
         self._sockets: dict[int, ClientSocket] = {}
         self.dropped: set[int] = set()
-        """The connections whose writes fail with `ABANDONED`."""
+        """The connections whose writes and local commands fail with `ABANDONED`."""
         self.newest_first = False
 
     def opened(self, sender: int, socket: ClientSocket) -> None:

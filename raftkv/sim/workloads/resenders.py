@@ -1,10 +1,12 @@
 """Simulated producers of large writes, which hang up after a timeout and resend on a new connection.
 
-They all use one node, so that its queues grow. Each job is a pipeline, sent through a simulated socket. Some producers
-half-close at once instead, as `nc` does, and some wait for as long as it takes. The checks are:
+They all use one node, so that its queues grow. Each job is a pipeline, sent through a simulated socket: large writes,
+and often a *follow-up* of another kind. Some producers half-close at once instead, as `nc` does, and some wait for as
+long as it takes. The checks are:
 
 - An acknowledged write happened, and a refused one never does.
-- A write is dropped only if its client has hung up, and then no later write of its connection happens.
+- A write is dropped only if its client has hung up, and then nothing later on its connection takes effect.
+- A message is dropped only after a dropped write.
 - A process never applies an abandoned write after a resend that it has acknowledged, unless the write had timed out
   on its way to the log.
 - No request stays in its socket after the burst.
@@ -23,6 +25,7 @@ from raftkv.router.overload.departures import ABANDONED
 from raftkv.sim.checkers.model import TAG, Model
 from raftkv.sim.env.client_port import Socket
 from raftkv.sim.env.clock import Schedule
+from raftkv.sim.env.interpreter import ADD
 from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Trace, Violation
 
@@ -34,12 +37,30 @@ _PAUSE_US: Final = (1_000, 20_000)
 _BURST_US: Final = 2_000_000
 _DRAIN_US: Final = 30_000_000
 
+_PUBLISH: Final = [b"PUBLISH", b"jobs", b"stored"]
+
+
+def _follow_ups(tag: bytes) -> list[list[list[bytes]]]:
+    """Return requests for each route that has an effect. The last request of each list causes the effect."""
+    return [
+        [_PUBLISH],
+        [[b"SPUBLISH", b"jobs", b"stored"]],
+        [[b"MULTI"], _PUBLISH, [b"EXEC"]],
+        [[b"MULTI"], _PUBLISH, [b"DEL", tag], [b"EXEC"]],
+        [[b"SET", b"last job", tag]],
+        [[b"EVAL", ADD, b"1", b"job count", b"1"]],
+        [[b"BLPOP", b"always empty", b"0.005"]],
+        [[b"ACL", b"SETUSER", b"producer"]],
+        [[b"SLOWLOG", b"RESET"]],
+    ]
+
 
 class _Attempt(Struct):
     node: SimNode
     start_count: int
     socket: Socket
     tags: list[bytes]
+    follow_up: list[list[bytes]]
     earlier: list[_Attempt]
     """The abandoned attempts of the same job."""
     replies: list[Reply]
@@ -87,8 +108,10 @@ class Resenders:
         connection = next(self._numbers)
         count = len(earlier[0].tags) if earlier else self._rng.choice((1, 1, 2))
         tags = [b"%s%d:%s" % (TAG, next(self._numbers), _PADDING) for _ in range(count)]
-        socket = node.port.connect(connection, [[b"SET", b"job", tag] for tag in tags])
-        self._open[connection] = _Attempt(node, node.start_count, socket, tags, earlier, [])
+        follow_ups = _follow_ups(b"%s%d:" % (TAG, next(self._numbers)))
+        follow_up = self._rng.choice(follow_ups) if self._rng.random() < 0.5 else []
+        socket = node.port.connect(connection, [[b"SET", b"job", tag] for tag in tags] + follow_up)
+        self._open[connection] = _Attempt(node, node.start_count, socket, tags, follow_up, earlier, [])
         kind = self._rng.choices(("times out", "half-closes", "waits"), (18, 1, 1))[0]
         if kind == "times out":
             self._schedule.after(self._timeout_us, lambda: self._hang_up(connection, resend=True))
@@ -111,10 +134,14 @@ class Resenders:
         attempt = self._open.get(connection)
         if attempt is None:
             return
+        expected = len(attempt.tags) + len(attempt.follow_up)
         for reply in replies:
-            self._check_reply(attempt, reply)
+            if len(attempt.replies) < len(attempt.tags):
+                self._check_reply(attempt, reply)
+            elif len(attempt.replies) == expected - 1:
+                self._check_follow_up(attempt, reply)
             attempt.replies.append(reply)
-        if close or len(attempt.replies) == len(attempt.tags):
+        if close or len(attempt.replies) == expected:
             self._finish(connection)
             attempt.socket.close()
 
@@ -135,12 +162,21 @@ class Resenders:
                 raise Violation("definite refusal", f"{about}, but it happened")
             self._model.refused.add(tag)
 
+    def _check_follow_up(self, attempt: _Attempt, reply: Reply) -> None:
+        about = f"{attempt.node.name} answers {attempt.follow_up} with {reply!r}"
+        if ABANDONED in attempt.replies:
+            self._counts["dropped follow-ups"] += 1
+            if not isinstance(reply, Failure) or reply.code == "UNCERTAIN":
+                raise Violation("abandoned writes", f"{about}, but dropped a write before it")
+        elif reply == ABANDONED and attempt.follow_up == [_PUBLISH]:
+            raise Violation("abandoned writes", f"{about}, but dropped no write before it")
+
     def _finish(self, connection: int) -> None:
         attempt = self._open.pop(connection)
         self._counts["paused jobs"] += attempt.socket.was_paused
         if not attempt.resent:
             self._send_later([])
-            if attempt.replies == [OK] * len(attempt.tags):
+            if attempt.replies[: len(attempt.tags)] == [OK] * len(attempt.tags):
                 self._acknowledged.append(attempt)
 
     def node_died(self, node: SimNode) -> None:

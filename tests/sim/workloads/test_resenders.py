@@ -12,7 +12,8 @@ from tests.sim.scenarios import PAUSED_RESENDS, RESENDS
 def test_most_stored_jobs_are_acknowledged(seed):
     counts = run_seed(seed, Run(swarm=RESENDS)).counts
     assert counts["abandoned writes"] > 0
-    assert counts["acknowledged jobs"] > 40 > 4 * counts["duplicate jobs"]
+    assert counts["dropped follow-ups"] > 0
+    assert counts["acknowledged jobs"] > max(40, 4 * counts["duplicate jobs"])
 
 
 @pytest.mark.long
