@@ -633,6 +633,8 @@ def encode_reply(reply: Reply, protocol: int) -> bytes:
         return b"+OK\r\n"
     if type(reply) is bytes:
         return b"$%d\r\n%b\r\n" % (len(reply), reply)
+    if type(reply) is int and -_INT64 <= reply < _INT64:
+        return b":%d\r\n" % reply
     return encode_replies((reply,), protocol)
 
 

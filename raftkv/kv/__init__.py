@@ -54,6 +54,7 @@ The state:
     metered_keyspace   charges reads outside the log for their lookups
     overwrite_filter   spares a SET the read of its key
     pending_keys       the sorted index of a batch's own writes
+    read_ahead         pages of the collections that a batch scans repeatedly
     pending_values     scans of the keys that see a batch's own writes
     ordered_rows       range scans over the rows that are kept in key order
     coordination/      leases, the registry and locks

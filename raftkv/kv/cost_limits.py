@@ -119,6 +119,11 @@ class Budget:
         """The entry's time and memory so far as one number, in steps."""
         return self.total_steps + (self._earlier_bytes + self._held_bytes + self._answered_bytes >> _MEMORY_SHIFT)
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the command has no steps left, so that `check_read` may refuse."""
+        return self.steps > self._max_steps
+
     def begin_command(self) -> bool:
         """Give the next command the full limits. Return False if the previous one certainly cost nothing."""
         if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._layout_steps or self._refused:
@@ -189,7 +194,8 @@ class Budget:
         self.worked += steps
         if self.worked > MAX_WORK and self._has_limits:
             self._refuse(Limit.WORK)
-        self._check_inline_limit()
+        if self._inline_steps is not None:
+            self._check_inline_limit()
 
     def layout(self, steps: int) -> None:
         """Count work that is due to the packed layout, and not to what the command asks for."""

@@ -70,6 +70,7 @@ from raftkv.kv.ordered_rows import PendingNames
 from raftkv.kv.overwrite_filter import NO_FILTER
 from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.pending_values import PendingValues
+from raftkv.kv.read_ahead import ReadAhead
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
 from raftkv.kv.store import Head, Rows, Writes, cached_head, stored_head
@@ -465,6 +466,10 @@ class Changes(Keyspace):
     @cached_property
     def _pending_keys(self) -> PendingKeys:
         return PendingKeys()
+
+    @cached_property
+    def _read_ahead(self) -> ReadAhead:
+        return ReadAhead()
 
     def row(self, name: bytes) -> bytes | None:
         """Return the value of a row, including this batch's changes."""
@@ -874,6 +879,23 @@ class Changes(Keyspace):
 
     # Collections
 
+    def collection(self, key: bytes, kind: int) -> Collection | None:
+        """See `Values.collection`. This counts the same, and is faster for a missing key or a short value row."""
+        if len(key) > SHORT_KEY_BYTES or self.budget.is_exhausted:
+            return super().collection(key, kind)
+        row = self.row(self.space.values + xxh3_64_digest(key) + key)
+        if row is None:
+            self.lookups += 1
+            self.misses += 1
+            return None
+        if len(row) == VALUE_ROW.size or (VALUE_ROW.size < len(row) <= LONG_BYTES and kind in PACKED_TYPES):
+            found, _, _, expiry_ms, number, count, first = VALUE_ROW.unpack_from(row)
+            if found == kind and not 0 < expiry_ms < self.clock_ms:
+                self.lookups += 1
+                self.read_bytes += len(row)
+                return Collection(key, kind, number, count, first, expiry_ms, None, row[VALUE_ROW.size :])
+        return super().collection(key, kind)
+
     def open(self, key: bytes, kind: int) -> Collection:
         """Return the collection of type `kind` at `key`, or a new empty one. A new one exists once it is saved with
         elements.
@@ -917,6 +939,8 @@ class Changes(Keyspace):
                     self._count(1, self.space)
                 self.put_row(name, collection.encode_row(self.index))
                 return
+        if collection.count and self._save_in_place(collection):
+            return
         before = self.value(key)
         if collection.count:
             if before is None:
@@ -929,6 +953,21 @@ class Changes(Keyspace):
             self._note_deletion(key, self.index)
             if before.expiry_ms:
                 self.put_row(self.space.expiry_key(before.expiry_ms, key), None)
+
+    def _save_in_place(self, collection: Collection) -> bool:
+        """Write the value row if it holds this collection with this TTL, and reading it is free. Return whether so."""
+        if len(collection.key) > SHORT_KEY_BYTES or self.budget.is_exhausted:
+            return False
+        name = self.space.value_key(collection.key)
+        row = self.row(name)
+        if row is None or row[0] != collection.kind or not VALUE_ROW.size <= len(row) <= LONG_BYTES:
+            return False
+        _, _, _, expiry_ms, number, _, _ = VALUE_ROW.unpack_from(row)
+        if number != collection.number or expiry_ms != collection.expiry_ms or 0 < expiry_ms < self.clock_ms:
+            return False
+        self.read_bytes += len(row)  # as in `value`, because machine rules depend on this count
+        self.put_row(name, collection.encode_row(self.index))
+        return True
 
     def note_first_due(self, collection: Collection, due_ms: int) -> None:
         """Record that no field of a hash expires before `due_ms`; 0 means that none expires. The caller must save the
@@ -1092,9 +1131,8 @@ class Changes(Keyspace):
         own accounting."""
         self.budget.work(SEEK_STEPS)
         looking = self.edges.looking(start, end)
-        if looking is not None:
-            return self._from_edge(looking, start, self._walk(*self.edges.within(start, end), backwards), backwards)
-        return self._walk(*self.edges.within(start, end), backwards)
+        found = self.merged_rows(*self.edges.within(start, end), backwards)
+        return found if looking is None else self._from_edge(looking, start, found, backwards)
 
     def _from_edge(
         self, looking: int, area: bytes, found: Iterator[tuple[bytes, bytes]], backwards: bool
@@ -1105,12 +1143,14 @@ class Changes(Keyspace):
             break
         yield from found
 
-    def _walk(self, start: bytes, end: bytes, backwards: bool) -> Iterator[tuple[bytes, bytes]]:
-        stored = (
-            iter(())
-            if start >= end or start.startswith(self.cleared)
-            else self._rows.scan(start, end, backwards=backwards)
-        )
+    def merged_rows(self, start: bytes, end: bytes, backwards: bool) -> Iterator[tuple[bytes, bytes]]:
+        """Like `walk`, for a caller that has charged for the seek. It does not use the cached bounds."""
+        if start >= end or start.startswith(self.cleared):
+            stored: Iterator[tuple[bytes, bytes]] = iter(())
+        elif backwards:
+            stored = self._rows.scan(start, end, backwards=True)
+        else:
+            stored = self._read_ahead.scan(self._rows, start, end)
         prefix = start[:PREFIX_BYTES]
         if not self._pending_keys.has(prefix):
             return stored

@@ -53,6 +53,8 @@ class PendingKeys:
         if backwards:
             places = places[::-1]
             among.reverse()
+        if not places:
+            return iter(among)
         found = map(names.__getitem__, places)
         return merge(found, among, reverse=backwards) if among else found
 

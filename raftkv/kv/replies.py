@@ -25,6 +25,7 @@ distinguish become an array that starts with a tag: 1 `Simple`, 2 `Failure`, 3 l
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import NoReturn
 
 import msgspec
@@ -159,6 +160,11 @@ def encode_replies(replies: Sequence[Reply]) -> bytes:
     return _encoder.encode([_tagged(reply) if type(reply) in _NESTED else reply for reply in replies])
 
 
+def encode_one_reply(reply: Reply) -> bytes:
+    """Like `encode_replies` for a single reply, in half the time."""
+    return _encoder.encode((_tagged(reply) if type(reply) in _NESTED else reply,))
+
+
 def decode_replies(data: bytes) -> list[Reply]:
     """Decode the result of `encode_replies`.
 
@@ -175,7 +181,8 @@ def _tagged(reply: Reply) -> object:
     if type(reply) is list:
         return [_ARRAY, *(reply if _NESTED.isdisjoint(map(type, reply)) else map(_tagged, reply))]
     if type(reply) is dict:
-        return [_MAP, *(_tagged(half) for pair in reply.items() for half in pair)]
+        halves = [*chain.from_iterable(reply.items())]
+        return [_MAP, *(halves if _NESTED.isdisjoint(map(type, halves)) else map(_tagged, halves))]
     if type(reply) is SetReply:
         return [_SET, *map(_tagged, reply.members)]
     if type(reply) is Pairs:

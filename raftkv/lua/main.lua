@@ -74,13 +74,16 @@ for size = 1, 255 do
     SIZES["$" .. size .. "\r"] = size
 end
 
+-- The most common replies that are a single line, with their values.
+local CONSTANTS = { ["$-1\r"] = false, [":0\r"] = 0, [":1\r"] = 1 }
+
 -- Read one RESP value, converted as Redis converts replies for Lua. The second result is true for an error.
 local function receive()
     local line = read(input, "*l") or exit(0)
     if SIZES[line] then
         return (read(input, SIZES[line], 2))
-    elseif line == "$-1\r" then
-        return false
+    elseif CONSTANTS[line] ~= nil then
+        return CONSTANTS[line]
     elseif line == "+OK\r" then
         return { ok = "OK" }
     end
@@ -144,10 +147,15 @@ end
 
 -- The redis library.
 
-local protocol, failed_command, unread_calls, has_called, may_catch
+local protocol, failed_command, unread_calls, may_catch
 
 local function raise(text)
     error({ err = "ERR " .. text })
+end
+
+-- Formatting an integer is several times faster. Zero may have a sign.
+local function number_text(number)
+    return (format(number % 1 == 0 and number > 0 and number < 2 ^ 31 and "%d" or "%.17g", number))
 end
 
 -- Return a command in msgpack, or nil and an error.
@@ -156,6 +164,9 @@ local function encode_command(...)
     if count <= 4 and type(name) == "string" and type(key) == "string" and #name + #key < 256 then -- the most common
         if count == 2 then
             return "\146" .. STRINGS[#name] .. name .. STRINGS[#key] .. key
+        end
+        if type(third) == "number" then
+            third = number_text(third)
         end
         local size = type(third) == "string" and STRINGS[#third]
         if size and count == 3 then
@@ -174,9 +185,7 @@ local function encode_command(...)
         local argument = parts[index]
         local argument_type = type(argument)
         if argument_type == "number" then
-            -- Formatting an integer is several times faster. Zero may have a sign.
-            local small = argument % 1 == 0 and argument > 0 and argument < 2 ^ 31
-            argument = format(small and "%d" or "%.17g", argument)
+            argument = number_text(argument)
         elseif argument_type ~= "string" then
             return nil, { err = "ERR Lua redis lib command arguments must be strings or integers" }
         end
@@ -191,7 +200,7 @@ local function request(kind, ...)
     if not encoded then
         return problem, true
     end
-    unread_calls, has_called = 0, true
+    unread_calls = 0
     return ask(kind, encoded)
 end
 
@@ -220,7 +229,7 @@ local LINES = setmetatable({}, { __index = function(known, line)
     return known[line]
 end })
 
--- Make a call that is a statement on `line` (unread_calls.lua). The script does not wait for the node.
+-- Make a call that is a statement on `line` (unread_calls.lua). It is sent with the next frame that needs an answer.
 local function statement(line, callee, ...)
     local command = (callee == redis.call or callee == redis.pcall)
         and unread_calls < MAX_UNREAD_CALLS
@@ -233,10 +242,6 @@ local function statement(line, callee, ...)
     check_connection()
     unread_calls = unread_calls + 1
     write(output, "u", LENGTHS[#command + 4] or big_endian(#command + 4), LINES[callee == redis.call and line or 0], command)
-    if not has_called then
-        has_called = true
-        flush(output) -- the node starts while the script goes on
-    end
 end
 
 function redis.acl_check_cmd(...)
@@ -448,7 +453,7 @@ end
 
 -- Call `start`, which runs the function `body` from `source`. Return the encoded result.
 local function run(start, body, source, name)
-    protocol, failed_command, unread_calls, has_called, may_catch = "2", nil, 0, false, false
+    protocol, failed_command, unread_calls, may_catch = "2", nil, 0, false
     reset_cjson()
     local ok, result = checked(xpcall(start, with_line))
     check_connection()

@@ -266,7 +266,11 @@ class LuaProcess:
 
     def _exclude(self, seconds: float, now: float) -> None:
         """Move the deadline by `seconds`. A script cannot save up more than its time limit."""
-        seconds = min(seconds, self._service_seconds, now + self._timeout_ms / 1000 - self._deadline)
+        spent = now + self._timeout_ms / 1000 - self._deadline
+        if seconds > spent:  # this runs for each call, and `min` takes several times as long
+            seconds = spent
+        if seconds > self._service_seconds:
+            seconds = self._service_seconds
         self._service_seconds -= seconds
         self._deadline += seconds
         self.excluded_ms += seconds * 1000

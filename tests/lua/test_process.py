@@ -159,7 +159,7 @@ class Calls:
         print(process._child.pid, flush=True)
 process = LuaProcess("n1", 60_000, 8 << 20)
 process.begin_command()
-process.compile(b"sha", lambda: b"redis.call('ping') while true do end")
+process.compile(b"sha", lambda: b"local _ = redis.call('ping') while true do end")
 process.run(b"sha", [], [], 0, Calls())
 """
 

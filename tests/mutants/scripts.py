@@ -14,7 +14,7 @@ from raftkv.router.frontend.publish_barrier import PublishBarrier
 from raftkv.router.pubsub.broadcast import Broadcast
 from raftkv.router.replicated.proposer import Proposer
 from raftkv.router.scripts.dry_runs import DryRuns
-from tests.lua import test_effects, test_leader, test_replay
+from tests.lua import test_effects, test_leader, test_repeated_calls, test_replay
 from tests.mutants import scenarios
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
@@ -104,6 +104,12 @@ def reads_ignore_a_delayed_expiry(patch):
 def calls_are_not_checked(patch):
     """A script may do what its user may not."""
     patch.setattr(dry_run, "denial", lambda user, request: None)
+
+
+@plant("script-permissions", by=Checks((test_repeated_calls.test_a_call_is_checked_again_for_other_permissions,)))
+def a_script_inherits_the_permissions_of_the_one_before(patch):
+    """The calls that one user was allowed are not checked for the next."""
+    patch.setattr(dry_run._Caller, "matches", lambda caller, user, read_only: caller.user is not None)
 
 
 def _hash_without(patch, **ignored):

@@ -39,7 +39,7 @@ from raftkv.kv.commands.table import (
 from raftkv.kv.growth import GrowthLimit, may_grow
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.name_admission import long_name_refusal
-from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_replies, fail
+from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, encode_one_reply, fail
 from raftkv.kv.scripts import loading
 from raftkv.kv.scripts.interpreter import MAX_RECORD_BYTES, TOO_LARGE, Interpreter, ScriptAborted
 from raftkv.kv.scripts.replay import CallHash, Scripts
@@ -74,6 +74,10 @@ replay, as it does when a short call changes a long value."""
 _MAX_EFFECT_BYTES: Final = 16 << 20
 """Decoding larger effects would hold the GIL for so long that heartbeats are late."""
 
+_MAX_CHECKED_CALLS: Final = 1_024
+_MAX_CHECKED_BYTES: Final = 1 << 10
+"""A `_Caller` remembers this many distinct calls, of up to this size."""
+
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 _REFUSAL_CODES: Final = frozenset(["CLUSTERDOWN", "DEFERRED", "LOADING", "OVERLOADED"])
@@ -81,6 +85,7 @@ _OWN_CODES: Final = _REFUSAL_CODES | {"ENDED", "FORGOTTEN", "GAP", "NOSESSION", 
 """Nodes and clients act on these error codes, for example by sending the request again. A script cannot return them."""
 _SHARDED_CODES: Final = _OWN_CODES | {"ASK", "CROSSSLOT", "MOVED", "TRYAGAIN"}
 
+_CONNECTION: Final = Kind.CONNECTION
 _LOGGED: Final = (Read, Write)
 _NO_CALLS: Final = encode_commands([])
 _NOT_ALLOWED: Final = "This Redis command is not allowed from script"
@@ -137,6 +142,7 @@ class DryRun(Scripts):
         self._result_bytes = 0
         self._full = False
         self._calls = 0
+        self._caller = _Caller(None, read_only=True)
         self.current: Eval | None = None
         """The script that began last. The event loop may read this."""
         self.records: list[ScriptRecord] = []
@@ -179,7 +185,10 @@ class DryRun(Scripts):
         read_only = script.mode is Mode.READ_ONLY or bool(flags & script_cache.NO_WRITES)
         apart = changes.rules.limits_script_results_apart
         room = _room(self._call_bytes if apart else self._call_bytes + self._result_bytes)
-        calls = _ScriptCalls(script, changes, read_only, room, self._subscribers, self._growth_limit)
+        user = users.find(changes, script.user)
+        if not self._caller.matches(user, read_only):
+            self._caller = _Caller(user, read_only)
+        calls = _ScriptCalls(script, changes, self._caller, room, self._subscribers, self._growth_limit)
         try:
             record, result = self._run(script, changes, calls)
             if len(record.result) > (_room(self._result_bytes) if apart else calls.room):
@@ -236,7 +245,7 @@ class DryRun(Scripts):
         result, compiled = self._evaluate(script, changes, calls)
         if isinstance(result, Failure) and result.code in (_SHARDED_CODES if changes.is_sharded else _OWN_CODES):
             result = Failure("ERR", f"{result.code} {result.message}")
-        encoded = encode_replies([result])
+        encoded = encode_one_reply(result)
         slow = any(call.slow for call in calls.made)
         made = encode_commands(calls.made)
         try:
@@ -253,7 +262,29 @@ def _room(used_bytes: int) -> int:
 
 def _aborted(script: Eval, changes: Changes, message: str) -> tuple[ScriptRecord, Reply]:
     result = Failure("ERR", message.encode("utf-8", "replace")[:_MAX_REASON_BYTES].decode("utf-8", "ignore"))
-    return ScriptRecord(_NO_CALLS, CallHash(script, changes).digest(), encode_replies([result]), aborted=True), result
+    return ScriptRecord(_NO_CALLS, CallHash(script, changes).digest(), encode_one_reply(result), aborted=True), result
+
+
+def _recorded_bytes(request: list[bytes]) -> int:
+    return sum(map(len, request)) + _ARGUMENT_BYTES * len(request)
+
+
+class _Caller:
+    """The permissions that consecutive scripts of a batch share, and the calls that they have been allowed.
+
+    Scripts repeat many of their calls, and each is then checked and parsed only once.
+    """
+
+    def __init__(self, user: users.User | None, read_only: bool) -> None:
+        self.user = user
+        self.read_only = read_only
+        self.unrestricted = user is not None and user.unrestricted
+        self.checked: dict[tuple[object, ...], Read | Write] = {}
+        """The commands by database and request. It omits those that depend on the seed or the state."""
+
+    def matches(self, user: users.User | None, read_only: bool) -> bool:
+        """Return whether these are the same permissions."""
+        return self.read_only == read_only and self.user == user
 
 
 class _ScriptCalls:
@@ -263,7 +294,7 @@ class _ScriptCalls:
         self,
         script: Eval,
         changes: Changes,
-        read_only: bool,
+        caller: _Caller,
         room: int,
         subscribers: Subscribers,
         growth_limit: GrowthLimit | None,
@@ -271,45 +302,54 @@ class _ScriptCalls:
         self._growth_limit = growth_limit
         self._grown_bytes = 0
         self._changes = changes
-        self._read_only = read_only
+        self._caller = caller
         self._subscribers = subscribers
         self._database = script.database
         self._seed = script.seed
         self._random: Random | None = None
-        self._user = users.find(changes, script.user)
         self.room = room
         self.hash = CallHash(script, changes)
         self.made: list[Command] = []
         self.messages: list[ScriptMessage] = []
 
     def call(self, request: list[bytes]) -> Reply:
-        try:
-            spec = self._permitted(request)
-            if spec.kind is Kind.CONNECTION:
-                return self._call_locally(spec.name, request)
-            if spec.name in ("sort", "sort_ro"):
-                request = self._with_defined_order(spec, request)
-            database = self._database
-            command = parse_in(database, spec, request, self._draw) if database else parse_as(spec, request, self._draw)
-        except CommandError as error:
-            return error.failure
-        if not isinstance(command, _LOGGED):
-            return Failure("ERR", _NOT_ALLOWED)
-        if spec.group == "stream" and isinstance(command, Blocking):
-            return Failure("ERR", f"{spec.name} command is not allowed with BLOCK option from scripts")
-        version = self._changes.version
-        if version < MACHINE_VERSION and (needed := needed_version(command)) > version:
-            return Failure(
-                "ERR", f"this command needs machine version {needed} and the cluster is at version {version}"
-            )
-        if not self._changes.rules.accepts_long_names and (refusal := long_name_refusal(request)) is not None:
-            return refusal
-        self._charge(request)
+        size, checked = _recorded_bytes(request), self._caller.checked
+        key = (self._database, *request) if size <= _MAX_CHECKED_BYTES else ()
+        command = checked.get(key)
+        if command is None:
+            try:
+                spec = self._permitted(request)
+                if spec.kind is _CONNECTION:
+                    return self._call_locally(spec.name, request)
+                if spec.name in ("sort", "sort_ro"):
+                    request = self._with_defined_order(spec, request)
+                    size, key = _recorded_bytes(request), ()
+                command = self._parse(spec, request)
+            except CommandError as error:
+                return error.failure
+            if key and not spec.random and len(checked) < _MAX_CHECKED_CALLS:
+                checked[key] = command
+        self._charge(size)
         if self._growth_limit is not None and may_grow(command):
             self._grown_bytes += sum(map(len, request))
             if (reason := self._growth_limit.refusal(self._grown_bytes)) is not None:
                 raise ScriptAborted(f"{reason}; the script had no effect")
         return self.apply(command)
+
+    def _parse(self, spec: Spec, request: list[bytes]) -> Read | Write:
+        """Return the command for a permitted request, or raise `CommandError`."""
+        database = self._database
+        command = parse_in(database, spec, request, self._draw) if database else parse_as(spec, request, self._draw)
+        if not isinstance(command, _LOGGED):
+            fail(_NOT_ALLOWED)
+        if spec.group == "stream" and isinstance(command, Blocking):
+            fail(f"{spec.name} command is not allowed with BLOCK option from scripts")
+        version = self._changes.version
+        if version < MACHINE_VERSION and (needed := needed_version(command)) > version:
+            fail(f"this command needs machine version {needed} and the cluster is at version {version}")
+        if not self._changes.rules.accepts_long_names and (refusal := long_name_refusal(request)) is not None:
+            raise CommandError(refusal)
+        return command
 
     def apply(self, command: Read | Write) -> Reply:
         """Execute and record a call that has been checked."""
@@ -325,7 +365,8 @@ class _ScriptCalls:
             return Failure("ERR", "Invalid command passed to redis.acl_check_cmd()")
         if not fits(spec.arity, len(request)):
             return Failure("ERR", "Wrong number of args for redis.acl_check_cmd()")
-        return int(self._user is not None and denial(self._user, request) is None)
+        user = self._caller.user
+        return int(user is not None and denial(user, request) is None)
 
     def _permitted(self, request: list[bytes]) -> Spec:
         """Return the spec of a request that this script may make, or raise `CommandError`."""
@@ -337,12 +378,12 @@ class _ScriptCalls:
             fail("Wrong number of args calling Redis command from script")
         if "noscript" in spec.flags:
             fail(_NOT_ALLOWED)
-        user = self._user
-        if user is None:
+        caller = self._caller
+        if caller.user is None:
             fail("The user executing the script no longer exists")
-        if not user.unrestricted and (denied := denial(user, request)) is not None:
+        if not caller.unrestricted and (denied := denial(caller.user, request)) is not None:
             raise CommandError(denied.in_script)
-        if self._read_only and (spec.kind is Kind.WRITE or spec.name in ("publish", "spublish")):
+        if caller.read_only and (spec.kind is Kind.WRITE or spec.name in ("publish", "spublish")):
             fail("Write commands are not allowed from read-only scripts.")
         return spec
 
@@ -374,8 +415,8 @@ class _ScriptCalls:
             self._random = Random(self._seed)
         return self._random.getrandbits(63)
 
-    def _charge(self, request: list[bytes]) -> None:
-        self.room -= sum(map(len, request)) + _ARGUMENT_BYTES * len(request)
+    def _charge(self, size: int) -> None:
+        self.room -= size
         if self.room < 0:
             raise ScriptAborted(f"{TOO_LARGE}; the script had no effect")
 
@@ -397,7 +438,7 @@ class _ScriptCalls:
             case "publish" | "spublish", [channel, text]:
                 if len(channel) > MAX_CHANNEL_BYTES:
                     fail(f"the name of a channel has at most {MAX_CHANNEL_BYTES} bytes")
-                self._charge(request)
+                self._charge(_recorded_bytes(request))
                 self.messages.append(ScriptMessage(channel, text, name == "spublish"))
                 return self._subscribers.count_subscribers(channel, name == "spublish")
             case "pubsub", _:

@@ -32,7 +32,7 @@ from raftkv.kv.commands.functions import NO_FUNCTION, CallFunction, LoadLibrarie
 from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, Mode, StaleDryRun, declared_flags
 from raftkv.kv.execute import Misrouted, apply_one
 from raftkv.kv.keyspace import Changes
-from raftkv.kv.replies import CommandError, Failure, Reply, decode_replies, encode_replies
+from raftkv.kv.replies import CommandError, Failure, Reply, decode_replies, encode_one_reply
 from raftkv.kv.scripts.read_keys import ScriptSignature, keys_read_by, signature_of
 
 _MAX_INLINE_BYTES: Final = 4 << 10
@@ -83,9 +83,9 @@ class CallHash:
             reply = apply_one(call, changes)
         except Misrouted as error:
             raise CommandError(_UNDECLARED_KEY) from error
-        if isinstance(reply, Failure) and changes.budget.has_refused(reply):
+        if type(reply) is Failure and changes.budget.has_refused(reply):
             raise CommandError(reply)
-        self._hash.update(encode_replies((reply,)))
+        self._hash.update(encode_one_reply(reply))
         return reply
 
     def digest(self) -> bytes:

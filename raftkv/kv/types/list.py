@@ -23,7 +23,7 @@ from typing import Final, NoReturn
 
 from raftkv.errors import StateDamaged
 from raftkv.kv.cost_limits import UNCOUNTED_ELEMENT_BYTES
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.keyspace import SEEK_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
 from raftkv.kv.types.collection import Collection
@@ -42,6 +42,9 @@ MIDDLE: Final = 2**63
 _FEW: Final = 1_000
 """Up to this many elements are deleted one by one. More are deleted as a range, whose tombstone slows later reads for a
 while."""
+
+_LOOKED_UP: Final = 4
+"""A write looks up this many elements before it starts a scan, which costs far more. A queue's LREM seldom needs more."""
 
 _POSITION: Final = struct.Struct(">Q")
 
@@ -94,19 +97,29 @@ def bounded(
     """
     changes.budget.step(0)
     left = changes.limits.list_steps
-    walks = (
-        (changes.walk(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop)
-        for start, stop in spans
-    )
-    for value in chain.from_iterable(_values(*walk) for walk in walks):
-        steps = each * (1 + (len(value) >> _STEP_SHIFT))
-        left -= steps
-        if left < 0:
-            _refuse(changes)
-        changes.budget.step(steps)
-        if len(value) > UNCOUNTED_ELEMENT_BYTES:
-            changes.budget.visited(len(value))
-        yield value
+    for start, stop in spans:
+        for value in _walk(changes, elements, start, stop, backwards):
+            steps = each * (1 + (len(value) >> _STEP_SHIFT))
+            left -= steps
+            if left < 0:
+                _refuse(changes)
+            changes.budget.step(steps)
+            if len(value) > UNCOUNTED_ELEMENT_BYTES:
+                changes.budget.visited(len(value))
+            yield value
+
+
+def _walk(changes: Changes, elements: Collection, start: int, stop: int, backwards: bool) -> Iterator[bytes]:
+    """Like `between`, but charge only for one seek."""
+    changes.budget.work(SEEK_STEPS)
+    indices = range(stop - 1, start - 1, -1) if backwards else range(start, stop)
+    for index in indices[:_LOOKED_UP]:
+        found = changes.row(row_at(elements, index))
+        yield _missing() if found is None else found
+    if len(indices) > _LOOKED_UP:
+        start, stop = (start, stop - _LOOKED_UP) if backwards else (start + _LOOKED_UP, stop)
+        rows = changes.merged_rows(row_at(elements, start), row_at(elements, stop), backwards)
+        yield from _values(rows, start, stop)
 
 
 def expect(changes: Changes, count: int, each: int = 1) -> None:

@@ -79,8 +79,8 @@ class Stream:
             return
         if len(row) != _metadata.size:
             raise_truncated(row)
-        *numbers, self.added = _metadata.unpack(row)
-        self.last, self.first, self.deleted = ((numbers[at], numbers[at + 1]) for at in (0, 2, 4))
+        numbers = _metadata.unpack(row)
+        self.last, self.first, self.deleted, self.added = numbers[:2], numbers[2:4], numbers[4:6], numbers[6]
 
     @property
     def length(self) -> int:

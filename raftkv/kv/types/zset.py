@@ -477,7 +477,7 @@ def covers_all(keys: Keyspace, found: Collection, span: Span) -> bool:
     if found.packed:
         return span.ranks(found) == (0, found.count)
     start_row, end_row = span.rows(found)
-    first, last = (_order_row(found, *_end(keys, found, backwards)) for backwards in (False, True))
+    first, last = _end_row(keys, found, False), _end_row(keys, found, True)
     return start_row <= first and last < end_row
 
 
@@ -612,8 +612,13 @@ def _end(keys: Keyspace, found: Collection, backwards: bool) -> Element:
     """Return the first element, or with `backwards` the last."""
     if found.packed:
         return _ranks(keys, found, 0, 1, backwards)[0]
+    return _element(_end_row(keys, found, backwards))
+
+
+def _end_row(keys: Keyspace, found: Collection, backwards: bool) -> bytes:
+    """Return the first order row, or with `backwards` the last."""
     for name, _ in keys.elements(*_rows(found), backwards=backwards):
-        return _element(name)
+        return name
     return raise_truncated(b"")
 
 
