@@ -6,6 +6,7 @@ Each cell is the median of a figure. A figure that the run lacks leaves its cell
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +19,7 @@ from raftkv_bench.systems.raftkv import PythonClientRaftkv, TlsRaftkv
 from raftkv_bench.systems.redis import Redis
 from raftkv_bench.tables import REFERENCE, marks, number
 from raftkv_bench.targets import target_tables
-from raftkv_bench.workloads import isolation, mixed, overload, shared_connection, stages
+from raftkv_bench.workloads import isolation, job_queues, mixed, overload, shared_connection, stages
 
 _OUTAGE: Final = "write outage, median"
 _HEADLINES: Final = (
@@ -34,6 +35,12 @@ _HEADLINES: Final = (
         "requests/s on one shared connection, 50 handlers",
         shared_connection.COSTS,
         f"{shared_connection.CACHE.name}, leader",
+        REFERENCE,
+    ),
+    (
+        "BullMQ jobs/s, one worker with concurrency 50",
+        f"{job_queues.TITLE}: {job_queues.CONCURRENT_BULLMQ.name}",
+        f"{job_queues.CONCURRENT_BULLMQ.name}, leader, 20,000 jobs",
         REFERENCE,
     ),
     ("CPU time of all servers per SET, 64 clients", "CPU time per request", "CPU time of all servers, SET", REFERENCE),
@@ -102,6 +109,16 @@ class _Excerpts:
                 labels = (f"{name}, {times:g} times capacity: {column}" for column in columns)
                 yield name, f"{times:g}x", *(self._cell(overload.TITLE, label) for label in labels)
 
+    def job_queues(self) -> _Rows:
+        yield "jobs per second", "backlog", "at the leader", "at a follower", "Redis", "CPU time per job", "on Redis"
+        rates = [one for one in self._results.figures if one.system == REFERENCE and one.name.endswith(", leader")]
+        for rate in sorted(rates, key=lambda one: one.name):
+            name, backlog = rate.name.removesuffix(", leader"), f"{rate.at:,.0f}"
+            cpu_time = f"{rate.name}: CPU time of all servers, {backlog} jobs"
+            cell = partial(self._cell, rate.scenario)
+            per_second = cell(rate.label), cell(f"{name}, follower, {backlog} jobs"), cell(rate.label, Redis.name)
+            yield name, backlog, *per_second, cell(cpu_time), cell(cpu_time, Redis.name)
+
 
 def _markdown(rows: Iterable[Sequence[str]]) -> str:
     header, *body = (f"| {' | '.join(row)} |" for row in rows)
@@ -109,10 +126,12 @@ def _markdown(rows: Iterable[Sequence[str]]) -> str:
 
 
 def excerpts(results: Results) -> list[str]:
-    """Return the tables in Markdown. A quick run has only the headline table."""
+    """Return the tables in Markdown. A quick run has only the headline table, and one of job queues also theirs."""
     run = _Excerpts(results)
     if results.suite == "quick":
         return [_markdown(run.headlines())]
+    if {one.scenario.partition(":")[0] for one in results.figures} == {job_queues.TITLE}:
+        return [_markdown(run.headlines()), _markdown(run.job_queues())]
     parts = (run.headlines, run.tls, run.missed_targets, run.profile, run.neighbours, run.overload)
     return [_markdown(part()) for part in parts]
 

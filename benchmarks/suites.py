@@ -31,6 +31,7 @@ from raftkv_bench.workloads import (
     idle,
     instructions,
     isolation,
+    job_queues,
     large_dict,
     latency,
     machine_journal,
@@ -116,7 +117,14 @@ def full(long: bool = False) -> list[Scenario]:
 
     The scenarios that docs/performance.md quotes come first, because a slow machine skips the last ones.
     """
-    return [*_throughput(long), *_failovers(long), *_resources(long), *_stress(long), *_details(long)]
+    return [
+        *_throughput(long),
+        *_failovers(long),
+        *_resources(long),
+        *_stress(long),
+        *_details(long),
+        *_job_queues(long),
+    ]
 
 
 def _throughput(long: bool) -> list[Scenario]:
@@ -247,6 +255,22 @@ def _details(long: bool) -> list[Scenario]:
             on_request=not long,
         ),
     ]
+
+
+def _job_queues(long: bool) -> list[Scenario]:
+    systems, seconds = (Raftkv, Redis), 3.0
+    trials = {
+        program.name: {one.name: job_queues.queue_trial(one, program, (jobs, 10 * jobs), seconds) for one in systems}
+        for program, jobs in (
+            (job_queues.CONCURRENT_BULLMQ, 2_000),
+            (job_queues.SERIAL_BULLMQ, 2_000),
+            (job_queues.RQ, 500),
+            (job_queues.CELERY, 500),
+        )
+    }
+    trials[job_queues.LIMITER] = {one.name: job_queues.limiter_trial(one, (500, 5_000), seconds) for one in systems}
+    rounds = 3 if long else 1
+    return [Scenario(f"{job_queues.TITLE}: {name}", each, rounds, on_request=True) for name, each in trials.items()]
 
 
 def coordination() -> list[Scenario]:

@@ -13,7 +13,7 @@ PACKAGES = {
 }
 """The Debian packages for a pattern in a reason."""
 OTHER_STEPS = {
-    r"NODE_PATH": "npm install ioredis redis @valkey/valkey-glide, and set NODE_PATH",
+    r"NODE_PATH": "npm install bullmq ioredis redis @valkey/valkey-glide, and set NODE_PATH",
     r"RUEIDIS_DIR": "install Go, and set RUEIDIS_DIR to a clone of redis/rueidis",
     r"actionlint": "install actionlint",
     r"'arq'": "pip install --no-deps arq",

@@ -16,6 +16,7 @@ import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -77,6 +78,10 @@ def process_usage(pid: int) -> Usage | None:
     fields = stat.read_text().rpartition(")")[2].split()
     own, kernel = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in fields[11:13])
     return Usage(own + kernel, kernel, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
+
+
+def _cpu_s(pid: int) -> float:
+    return time.clock_gettime(~pid << 3 | 2)  # clock_getcpuclockid(3), which Python lacks
 
 
 class Servers(ABC):
@@ -247,8 +252,18 @@ class Servers(ABC):
         """Return the CPU time of all servers, or None except on Linux. Unlike `usage`, it is not rounded to 10 ms."""
         if sys.platform != "linux":
             return None
-        clocks = (~self.pid(node) << 3 | 2 for node in self.nodes)  # clock_getcpuclockid(3), which Python lacks
-        return sum(map(time.clock_gettime, clocks))
+        return sum(_cpu_s(self.pid(node)) for node in self.nodes)
+
+    def cpu_with_children_s(self) -> dict[str, float]:
+        """Return each server's CPU time with that of its live children, such as a Lua process. Empty except on Linux."""
+        if sys.platform != "linux":
+            return {}
+        used = {node.name: _cpu_s(self.pid(node)) for node in self.nodes}
+        for node in self.nodes:
+            for thread in (self._proc_directory(node) / "task").iterdir():
+                with suppress(OSError):  # the thread or its child has just ended
+                    used[node.name] += sum(_cpu_s(int(pid)) for pid in (thread / "children").read_text().split())
+        return used
 
     def pid(self, node: Node) -> int:
         """Return the process id of `node`."""

@@ -16,6 +16,18 @@ from raftkv_bench.systems.servers import HOST, Servers
 _APPS = "raftkv_bench.loads.task_apps"
 
 
+def rq_worker(port: int, worker_class: str) -> list[str]:
+    """Return the command of one RQ worker."""
+    url = f"redis://{HOST}:{port}"
+    return [sys.executable, "-m", "rq.cli", "worker", "--url", url, "--worker-class", worker_class, "--quiet"]
+
+
+def celery_worker(processes: int) -> list[str]:
+    """Return the command of a Celery worker with a pool of `processes`."""
+    command = [sys.executable, "-m", "celery", "--app", Celery.app, "worker", "--concurrency", str(processes)]
+    return [*command, "--without-gossip", "--without-mingle", "--without-heartbeat"]
+
+
 class TaskQueue(Servers):
     """The servers of a task queue."""
 
@@ -78,9 +90,7 @@ class Rq(_OnRedis):
     worker_class: ClassVar[str] = "rq.worker.Worker"
 
     def worker_commands(self, processes: int) -> list[list[str]]:
-        url = f"redis://{HOST}:{self.nodes[0].client_port}"
-        command = [sys.executable, "-m", "rq.cli", "worker", "--url", url, "--worker-class", self.worker_class]
-        return [[*command, "--quiet"]] * processes
+        return [rq_worker(self.nodes[0].client_port, self.worker_class)] * processes
 
     def results(self, port: int) -> int:
         return int(call(port, b"ZCARD", b"rq:finished:default"))
@@ -103,8 +113,7 @@ class Celery(_OnRedis):
     app = f"{_APPS}.celery_app"
 
     def worker_commands(self, processes: int) -> list[list[str]]:
-        command = [sys.executable, "-m", "celery", "--app", self.app, "worker", "--concurrency", str(processes)]
-        return [[*command, "--without-gossip", "--without-mingle", "--without-heartbeat"]]
+        return [celery_worker(processes)]
 
     def results(self, port: int) -> int:
         return int(call(port, b"DBSIZE")) - 1  # database 0 holds the results, and the key of `wait_for_leader`

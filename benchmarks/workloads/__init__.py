@@ -23,6 +23,8 @@ soak          stability under long load
 embedded      an embedded replicated dict, compared with PySyncObj
 coordination  locks, watches and leases, compared with etcd
 tasks         task throughput compared with RQ and Celery, a dead worker, a long backlog
+job_queues    BullMQ, RQ, Celery and a rate limiter, on raftkv and on Redis
+workers       the producers and workers of those two workloads
 files         the file system: a large file, and a listing beside many files
 scripts       Lua scripts of ten calls
 dict_reads    local reads, beside PySyncObj or another version

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import statistics
-import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar
 
-from raftkv_bench.loads.task_apps.producer import PORT_VARIABLE, WORKER_VARIABLE
-from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed, NotMeasured
 from raftkv_bench.resp import Connection
 from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import HOST
 from raftkv_bench.systems.task_queues import RaftkvTasks, TaskQueue
 from raftkv_bench.workloads.idle import usages, wait_until_idle
+from raftkv_bench.workloads.workers import Workers
 
 THROUGHPUT = "Empty tasks"
 DEAD_WORKER = "Dead worker"
@@ -27,85 +21,17 @@ BACKLOG = "Task backlog"
 
 WARM_UP_S = 1.5
 WARM_UP_SHARE = 0.25
-POLL_S = 0.05
 ENQUEUE_BATCH = 500
-
-_Found = TypeVar("_Found")
-
-
-class _Workers:
-    """Worker processes. Each leads a process group, so that it can be killed with its children."""
-
-    def __init__(self, servers: TaskQueue) -> None:
-        if sys.platform == "win32":
-            raise NotMeasured("workers are killed by process group, which Windows lacks")
-        self._servers = servers
-        self.port = servers.wait_for_leader().client_port
-        self.environment = servers.environment() | {PORT_VARIABLE: str(self.port)}
-        self._processes: dict[int, subprocess.Popen[bytes]] = {}
-
-    @contextmanager
-    def running(self, commands: Sequence[Sequence[str]]) -> Iterator[None]:
-        """Run one worker per command, numbered from 0."""
-        with ExitStack() as stack:
-            for number, command in enumerate(commands):
-                with (self._servers.nodes[0].directory.parent / f"worker{number}.log").open("ab") as log:
-                    self._processes[number] = subprocess.Popen(
-                        command,
-                        env=self.environment | {WORKER_VARIABLE: str(number)},
-                        stdin=subprocess.DEVNULL,
-                        stdout=log,
-                        stderr=log,
-                        start_new_session=True,
-                    )
-                stack.callback(self.kill, number)
-            yield
-
-    def kill(self, number: int) -> None:
-        """Kill a worker with SIGKILL, unless that was done before."""
-        if (process := self._processes.pop(number, None)) is not None:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
-
-    def wait_for(self, what: str, probe: Callable[[], _Found | None]) -> _Found:
-        """As `Servers.wait_for`, but poll rarely enough not to slow the servers, and fail if a worker exits."""
-
-        def checked_probe() -> _Found | None:
-            for number, process in self._processes.items():
-                if process.poll() is not None:
-                    raise BenchmarkFailed(f"worker {number} exited unexpectedly with code {process.returncode}")
-            time.sleep(POLL_S)
-            return probe()
-
-        return self._servers.wait_for(what, checked_probe)
 
 
 def empty_tasks(servers: TaskQueue, recorder: Recorder, *, tasks: int, processes: int, seconds: float) -> None:
     """Enqueue `tasks`, then start the workers and count stored results for at most `seconds` after a warm-up."""
-    workers = _Workers(servers)
+    workers = Workers(servers, servers.wait_for_leader().client_port)
     recorder.set_status(f"enqueueing {tasks:,} tasks")
-    producer = subprocess.run(
-        [sys.executable, "-m", servers.app, str(tasks)],
-        env=workers.environment,
-        capture_output=True,
-        text=True,
-        timeout=WAIT_SECONDS,
-        check=False,
-    )
-    if producer.returncode:
-        raise BenchmarkFailed(f"the producer exited with code {producer.returncode}: {producer.stderr[-500:]}")
-    recorder.figure("enqueued by one producer", float(producer.stdout), "/s")
+    recorder.figure("enqueued by one producer", workers.produce([sys.executable, "-m", servers.app, str(tasks)]), "/s")
 
     def progress(goal: float, limit_s: float) -> tuple[int, float]:
-        """Wait for `goal` results, but at most `limit_s`. Return their number and the time."""
-        end = time.perf_counter() + limit_s
-
-        def probe() -> tuple[int, float] | None:
-            done, now = servers.results(workers.port), time.perf_counter()
-            return (done, now) if done >= goal or now >= end else None
-
-        return workers.wait_for("results", probe)
+        return workers.progress(lambda: servers.results(workers.port), goal, limit_s), time.perf_counter()
 
     recorder.set_status("running them")
     with workers.running(servers.worker_commands(processes)):
@@ -119,7 +45,7 @@ def dead_worker(servers: RaftkvTasks, recorder: Recorder, *, lease_s: float, tim
     """Kill the worker that runs a task, and measure the time until an idle worker has started that task again."""
     import raftkv
 
-    workers = _Workers(servers)
+    workers = Workers(servers, servers.wait_for_leader().client_port)
     [command] = servers.worker_commands(1)
     delays = []
 

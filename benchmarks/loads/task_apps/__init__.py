@@ -3,5 +3,6 @@
 raftkv_app   for `raftkv worker`
 rq_app       for `rq worker`
 celery_app   for `celery worker`
+bullmq_app   for Node.js
 producer     their environment variables and the producer
 """
