@@ -273,8 +273,15 @@ def check_long_elements_are_left_alone(monkeypatch: pytest.MonkeyPatch, text: st
             read.append(name)
             yield name, row
 
+    def counted_get(name: bytes, get=driver.store.get) -> bytes | None:
+        row = get(name)
+        if row is not None and len(row) >= long:
+            read.append(name)
+        return row
+
     with monkeypatch.context() as patch:
         patch.setattr(ModelView, "scan", counted)
+        patch.setattr(driver.store, "get", counted_get)
         replies = driver.write(*[text] * 20)
     refused = replies[-1]
     assert isinstance(refused, Failure)
