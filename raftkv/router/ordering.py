@@ -141,6 +141,11 @@ class RequestOrder:
         if self.loggable_bytes < MAX_LOGGABLE_BYTES:
             self.loggable_bytes = min(self.loggable_bytes + size + ENTRY_BYTES, MAX_LOGGABLE_BYTES)
 
+    def blocking_issued(self) -> None:
+        """Count a blocking command, whose attempts are writes. Later reads must be newer than the end of its wait."""
+        self.logged_out += 1
+        self.end_cover()
+
     def reads_issued(self, count: int) -> None:
         """Count reads outside the log."""
         self.reads_out += count

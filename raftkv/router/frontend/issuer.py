@@ -141,7 +141,7 @@ class Issuer:
         self._overload.charge_next(connection, queue_bytes)
         if not command.shares:  # the reply of a read or a watch is not the only copy of anything
             connection.reply_window.add()
-        connection.order.writes_issued(1, size, covered_until=0)
+        connection.order.blocking_issued()
         ticket = connection.reserve(1)
         waiter = self._blocked.begin(connection, ticket, request, command, size, size + queue_bytes, now_ms)
         self.attempt(waiter, deadline_ms)
