@@ -31,6 +31,16 @@ _WRAPPED: Final = 4
 _NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "CROSSSLOT", "MOVED", "OVERLOADED"))
 """The definite errors: the command was not executed."""
 
+_REFUSALS: Final = {
+    "BUSY": "Redis is busy running a script",
+    "ERR": "wrong number of arguments for ",
+    "NOAUTH": "Authentication required",
+    "NOPERM": "this user has no permissions to ",
+}
+"""How the other refusals begin. Their codes are not enough, because a script may reply with one after it has written."""
+
+_TOO_NEW: Final = "this command needs machine version "
+
 MAX_ERROR_CODES: Final = 128
 """Further codes are counted as ERR, because a script can reply with any code."""
 
@@ -214,12 +224,19 @@ class CommandStatistics:
             code = "ERR"
         errors[code] = errors.get(code, 0) + 1
         # Redis counts an arity error as failed for the few commands that check it themselves, such as PING.
-        if failure.code in _NOT_EXECUTED or failure.message.startswith("wrong number of arguments for "):
+        if self._is_refusal(counters, failure):
             counters.rejected += 1
             counters.calls -= 1
             counters.waited_ms -= waited_ms
         else:
             counters.failed += 1
+
+    def _is_refusal(self, counters: CommandCounters, failure: Failure) -> bool:
+        if failure.message.startswith(_TOO_NEW):  # a script also gets this from one of its calls
+            return all(counters is not self._counters[name] for name in ("eval", "evalsha", "fcall"))
+        if beginning := _REFUSALS.get(failure.code):
+            return failure.message.startswith(beginning)
+        return failure.code in _NOT_EXECUTED
 
     def tick(self) -> None:
         """Move the tallied waits to the histograms."""
