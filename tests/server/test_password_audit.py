@@ -81,6 +81,17 @@ def test_every_change_of_a_password_is_an_event(tmp_path):
 
 
 @pytest.mark.long
+def test_a_change_that_opens_a_user_to_anyone_is_a_warning(tmp_path):
+    with capture_logs() as events, node_in(tmp_path, Ports.free(1), "first") as node:
+        saved, hashed = tmp_path / "users", password_hash(b"first")
+        wait_until("the replicated password", lambda: saved.exists() and hashed in saved.read_bytes(), 30)
+        for rules in ("unused nopass", "bob nopass", "bob on", "bob +get", "default on nopass ~* &* +@all"):
+            node.client.execute("ACL", "SETUSER", *rules.split())
+    opened = [(one["user"], one["log_level"]) for one in events if one["event"] == "password_not_required"]
+    assert opened == [("bob", "warning"), ("default", "warning")]
+
+
+@pytest.mark.long
 def test_a_malformed_command_leaves_its_password_nowhere(tmp_path):
     """Not in the events, SLOWLOG, ACL LOG, MONITOR or the data directory, in whichever wrapper it was sent."""
     ports, lines = Ports.free(1), MALFORMED.strip().splitlines()

@@ -123,7 +123,7 @@ class Audit:
         return reply
 
     def passwords_changed(self, before: Mapping[bytes, User], after: Mapping[bytes, User], file: bytes | None) -> None:
-        """Log each user whose passwords differ, whatever changed them. `file` is the hash of the password file."""
+        """Log each user whose passwords differ, or who now needs none. `file` is the hash of the password file."""
         if self.events is None:
             return
         for name in sorted(before.keys() | after.keys()):
@@ -138,6 +138,8 @@ class Audit:
                     nopass=new.nopass,
                     in_password_file=name == DEFAULT and file in added,
                 )
+            if new.enabled and new.nopass and not (old.enabled and old.nopass):
+                self.events.warning("password_not_required", user=_text(name))
 
     def latest(self, count: int) -> Reply:
         """Return the newest `count` entries, as the reply to ACL LOG."""
