@@ -1,17 +1,18 @@
-"""Moving a Redis in: the writers' pause with `raftkv import redis --follow`, and the CPU time of the plain imports."""
+"""Moving a Redis in: the writers' pause and the source's load with `--follow`, and the CPU time of the plain imports."""
 
 from __future__ import annotations
 
 import random
+import re
 import resource
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.resp import BATCH, Connection, call, fill, key
@@ -29,17 +30,60 @@ _VALUE_BYTES: Final = 16
 _FIELDS: Final = 10
 _WRITES_PER_S: Final = 1000
 _BUSY_KEYS: Final = [b"busy:%d" % number for number in range(1000)]
-_STEADY_LINES: Final = 3
+_STEADY_LINES: Final = 2
 _TIMEOUT_S: Final = 3600
+_JOB_BYTES: Final = 1000
+
+_Request = tuple[bytes, ...]
+
+
+class _Load(NamedTuple):
+    """What the source holds, what its writer sends, and which reads must agree after the cutover."""
+
+    unit: str
+    element: Callable[[int], _Request]
+    write: Callable[[int], _Request]
+    checks: Callable[[int], list[_Request]]
+
+
+def _push(number: int) -> _Request:
+    return b"RPUSH", b"jobs", random.randbytes(_JOB_BYTES)
+
+
+def _append(number: int) -> _Request:
+    return b"XADD", b"events", b"*", b"body", random.randbytes(_VALUE_BYTES)
+
+
+_STRINGS: Final = _Load(
+    "keys",
+    lambda number: (b"SET", key(number), random.randbytes(_VALUE_BYTES)),
+    lambda number: (b"INCR", random.choice(_BUSY_KEYS)),
+    lambda count: [(b"DBSIZE",), (b"MGET", *_BUSY_KEYS, *map(key, range(0, count, max(count // 1000, 1))))],
+)
+_QUEUE: Final = _Load(
+    "queued jobs",
+    _push,
+    lambda number: (b"LPOP", b"jobs") if number % 2 else _push(number),
+    lambda count: [(b"LRANGE", b"jobs", b"%d" % at, b"%d" % (at + BATCH - 1)) for at in range(0, count + 1, BATCH)],
+)
+_STREAM: Final = _Load(
+    "stream entries",
+    _append,
+    _append,
+    lambda count: [(b"XLEN", b"events"), (b"XREVRANGE", b"events", b"+", b"-", b"COUNT", b"1000")],
+)
 
 
 def measure(directory: Path, recorder: Recorder, *, few: int, many: int) -> None:
-    """Move `few` and `many` idle strings beside a writer. Then import `many` strings, and a tenth as many hashes."""
+    """Move strings, a queue and a stream beside a writer. Then import `many` strings, and a tenth as many hashes."""
     if reason := Redis.missing():
         raise NotMeasured(reason)
-    few_s = _pause_s(directory / "few", recorder, few)
-    many_s = _pause_s(directory / "many", recorder, many)
+    few_s = _pause_s(directory / "few", recorder, _STRINGS, few)
+    many_s = _pause_s(directory / "many", recorder, _STRINGS, many)
     recorder.figure(PAUSE_RATIO, many_s / few_s, "times")
+    _pause_s(directory / "queue", recorder, _QUEUE, few)
+    for count in (few, many):
+        _pause_s(directory / f"stream-{count}", recorder, _STREAM, count)
     recorder.set_status("plain imports")
     with _source(directory / "redis", many) as redis:
         port, dump = redis.nodes[0].client_port, str(redis.nodes[0].directory / "dump.rdb")
@@ -102,40 +146,64 @@ def _cpu_s(servers: Raftkv) -> float:
     return ended.ru_utime + ended.ru_stime + sum(usage.cpu_s for usage in usages(servers))
 
 
-def _pause_s(directory: Path, recorder: Recorder, keys: int) -> float:
+def _pause_s(directory: Path, recorder: Recorder, load: _Load, count: int) -> float:
     """Return the time from the last write to the importer's exit."""
-    recorder.set_status(f"following {keys:,} keys")
+    moved = f"{count:,} {load.unit}"
+    recorder.set_status(f"following {moved}")
     log = directory / "importer.log"
-    with _source(directory / "redis", keys) as redis, Raftkv(directory / "raftkv") as servers, log.open("w") as output:
+    with _source(directory / "redis", 0) as redis, Raftkv(directory / "raftkv") as servers, log.open("w") as output:
         source_port, port = redis.nodes[0].client_port, _empty_leader(servers)
+        with Connection(source_port) as source:
+            for start in range(0, count, 100):  # larger batches would set the peak of the source's memory
+                source.pipeline([load.element(number) for number in range(start, min(start + 100, count))])
+        fill_bytes = _info(source_port, b"total_net_output_bytes")
         command = _import_command(port, f"redis://{HOST}:{source_port}", "--follow")
         began_s = time.perf_counter()
         with subprocess.Popen(
             command, env=servers.environment(), stdin=subprocess.DEVNULL, stdout=output, stderr=output
         ) as importer:
             try:
-                _write_until_in_step(source_port, importer, log)
+                write_bytes = _write_until_in_step(source_port, load, importer, log)
                 stopped_s = time.perf_counter()
                 importer.send_signal(signal.SIGUSR1)
                 importer.wait(_TIMEOUT_S)
             finally:
                 importer.kill()
         pause_s = time.perf_counter() - stopped_s
-        checks = (b"DBSIZE",), (b"MGET", *_BUSY_KEYS, *map(key, range(0, keys, max(keys // 1000, 1))))
+        read_bytes = _info(source_port, b"total_net_output_bytes") - fill_bytes
+        extra_bytes = _info(source_port, b"used_memory_peak") - _info(source_port, b"used_memory")
+        checks = load.checks(count)
         if importer.returncode or any(call(port, *check) != call(source_port, *check) for check in checks):
             raise BenchmarkFailed(f"the two sides are not equal: {log.read_text()[-1000:]}")
-    recorder.figure(f"time until the cutover, {keys:,} keys", stopped_s - began_s, "s")
-    recorder.figure(f"writers' pause, {keys:,} keys", pause_s, "s")
+    recorder.figure(f"time until the cutover, {moved}", stopped_s - began_s, "s")
+    recorder.figure(f"writers' pause, {moved}", pause_s, "s")
+    recorder.figure(f"source's peak memory above its final use, {moved}", extra_bytes / 1e6, "MB")
+    recorder.figure(f"read from the source, {moved}", read_bytes / 1e6, "MB")
+    recorder.figure(f"read per write while in step, {moved}", write_bytes, "bytes")
     return pause_s
 
 
-def _write_until_in_step(port: int, importer: subprocess.Popen[bytes], log: Path) -> None:
+def _info(port: int, field: bytes) -> int:
+    return int(re.findall(rb"(?m)^%b:(\d+)" % field, call(port, b"INFO"))[0])
+
+
+def _write_until_in_step(port: int, load: _Load, importer: subprocess.Popen[bytes], log: Path) -> float:
+    """Return the bytes that the source sent for each write, including its reply, once the importer was in step."""
+    _write_until(port, load, importer, log, _STEADY_LINES)
+    before = _info(port, b"total_net_output_bytes")
+    writes = _write_until(port, load, importer, log, 2 * _STEADY_LINES)
+    return (_info(port, b"total_net_output_bytes") - before) / max(writes, 1)
+
+
+def _write_until(port: int, load: _Load, importer: subprocess.Popen[bytes], log: Path, lines: int) -> int:
+    """Write until the importer has printed `lines` times that it is in step. Return the number of writes."""
     began_s, sent = time.perf_counter(), 0
     with Connection(port) as source:
-        while log.read_text().count("in step") < _STEADY_LINES:
+        while log.read_text().count("in step") < lines:
             time.sleep(0.02)
             elapsed_s = time.perf_counter() - began_s
             if importer.poll() is not None or elapsed_s > _TIMEOUT_S:
                 raise BenchmarkFailed(f"the importer did not catch up: {log.read_text()[-1000:]}")
-            names = random.choices(_BUSY_KEYS, k=int(elapsed_s * _WRITES_PER_S) - sent)
-            sent += len(source.pipeline([(b"INCR", name) for name in names]))
+            numbers = range(sent, int(elapsed_s * _WRITES_PER_S))
+            sent += len(source.pipeline([load.write(number) for number in numbers]))
+    return sent
