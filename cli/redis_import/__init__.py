@@ -5,6 +5,8 @@
     command         the options, and the checks before the copy
     connection      connects to the source
     source          the server that is read
+    page_sizes      keeps the source's replies small
+    denials         what is skipped because the source denies a command
     server_info     what a server says about itself
     notes           why a plain import may give a wrong copy
     keys            measures keys, and reads the small ones whole

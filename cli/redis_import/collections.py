@@ -6,10 +6,14 @@ The `*_requests` functions yield the requests that build a copy of `key` at `tar
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from raftkv.errors import ReplyError
 from raftkv_cli.data.records import Element
-from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, PageSize, Reader, Request
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, PAGE_ELEMENTS, reply_bytes
+from raftkv_cli.redis_import.source import Reader, Request
+
+_LENGTH_COMMANDS: Final = {"HSCAN": "HLEN", "SSCAN": "SCARD", "ZSCAN": "ZCARD"}
 
 
 def list_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
@@ -52,10 +56,10 @@ def elements_of(source: Reader, key: bytes, kind: str) -> Iterator[Element]:
 
 def _list_pages(source: Reader, key: bytes) -> Iterator[list[bytes]]:
     """Read a list by position, up to the length that it has at the start."""
-    start, length, size = 0, source.call("LLEN", key), PageSize()
+    start, length, size = 0, source.call("LLEN", key), source.page_size(key, "LLEN")
     while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
         start += len(page)
-        size.adjust(sum(map(len, page)))
+        size.adjust(reply_bytes(page))
         yield from split_page(page, 1)
 
 
@@ -76,10 +80,10 @@ def _field_expiry(source: Reader, key: bytes, fields: Sequence[bytes]) -> dict[i
 
 def _scan(source: Reader, command: str, key: bytes, width: int) -> Iterator[list[bytes]]:
     """Yield the items that `command` finds in `key`, in parts. `width` items make one element."""
-    cursor, size = b"0", PageSize()
+    cursor, size = b"0", source.page_size(key, _LENGTH_COMMANDS[command])
     while True:
         cursor, page = source.call(command, key, cursor, "COUNT", size.count)
-        size.adjust(sum(map(len, page)))
+        size.adjust(reply_bytes(page))
         yield from split_page(page, width)
         if cursor == b"0":
             return

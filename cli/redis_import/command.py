@@ -23,7 +23,7 @@ from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
 from raftkv_cli.data.database_loader import DatabaseLoader
 from raftkv_cli.data.destination import Destination
-from raftkv_cli.data.libraries import import_libraries, sources_by_name
+from raftkv_cli.data.libraries import import_libraries
 from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_notes, print_summary
 from raftkv_cli.data.report import Summary as Summary  # its released import path
 from raftkv_cli.output import json_option
@@ -133,7 +133,7 @@ def _copy(
     with interrupt_on_sigterm(), progress_bar("importing") as progress:
         report = Report(sum(databases.values()), progress)
         _report_other_content(source, report)
-        libraries = sources_by_name(source.optional("FUNCTION", "LIST", "WITHCODE") or ())
+        libraries = source.libraries(source.optional("FUNCTION", "LIST") or ())
         import_libraries([*libraries.values()], server, timeout_s, report, replace=replace)
         for number, keys in databases.items():
             if target is None and number >= DATABASES:
@@ -149,6 +149,7 @@ def _copy(
                 files = DatabaseLoader(client, into, report, replace=replace)
                 Copier(source, Destination(client), report, files, replace=replace).run()
     print_notes(notes_after(source, info))
+    print_notes(source.denials.take_notes())
     return report.summary
 
 

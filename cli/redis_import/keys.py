@@ -13,10 +13,12 @@ from raftkv_cli.data.destination import check_size
 from raftkv_cli.data.rdb_file import read_dump
 from raftkv_cli.data.records import BadFile, Record
 from raftkv_cli.redis_import import collections
-from raftkv_cli.redis_import.source import PAGE_BYTES, PAGE_ELEMENTS, Reader, Request, Source
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, PAGE_ELEMENTS
+from raftkv_cli.redis_import.source import Reader, Request, Source
 from raftkv_cli.redis_import.streams import stream_requests
 
-_BATCH_BYTES: Final = 4 * PAGE_BYTES
+_BATCH_BYTES: Final = 3 * PAGE_BYTES // 4
+"""The source buffers all replies of a batch, and its allocator rounds each up by as much as a quarter."""
 
 
 class Collection(NamedTuple):

@@ -1,6 +1,6 @@
 """Finds the reasons why a plain import may give a wrong copy although every key is copied.
 
-They are only notes, because each can be intended. A check that either side forbids is skipped.
+They are only notes, because each can be intended. A check that either side forbids is skipped; see denials.py.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from contextlib import suppress
 from raftkv.client import Client
 from raftkv.errors import RaftkvError
 from raftkv_cli.data.leftovers import LEFTOVER_ADVICE, key_pages
-from raftkv_cli.data.report import key_name
+from raftkv_cli.data.report import counted_keys, key_name
 from raftkv_cli.redis_import.server_info import ServerInfo, write_commands
 from raftkv_cli.redis_import.source import Source
 
@@ -31,10 +31,21 @@ def notes_before(info: ServerInfo) -> Iterator[str]:
         yield f"the source has evicted {info['evicted_keys']} keys to stay within maxmemory; raftkv evicts none"
 
 
+def eviction_note(count: int) -> str:
+    """Return the note for keys that the source has evicted while it was read."""
+    return (
+        f"the source has evicted {counted_keys(count)} during the import, and the copy may lack evicted keys; "
+        "raise its maxmemory to prevent that"
+    )
+
+
 def notes_after(source: Source, before: ServerInfo) -> Iterator[str]:
-    """Yield a note if the source was written since it reported `before`."""
+    """Yield a note if the source has evicted keys or was written since it reported `before`."""
     with suppress(RaftkvError):
-        if commands := read_info(source).called_since(before, write_commands(source)):
+        now = read_info(source)
+        if evicted := now.growth("evicted_keys", before):
+            yield eviction_note(evicted)
+        if commands := now.called_since(before, write_commands(source)):
             yield (
                 f"the source ran {', '.join(commands[:5])} during the import, so the copy may lack changes; "
                 "stop its writers first, or use --follow"

@@ -8,6 +8,7 @@ from typing import Final
 
 from raftkv_cli.redis_import.source import Source
 
+_NUMBER: Final = re.compile(r"[0-9]{1,20}")
 _CALLS: Final = re.compile(r"calls=([1-9][0-9]{0,19})")
 
 
@@ -20,6 +21,15 @@ class ServerInfo:
 
     def __getitem__(self, name: str) -> str:
         return self._fields.get(name, "")
+
+    def number(self, name: str) -> int:
+        """Return a counter, or 0 if the field is not one."""
+        return int(self[name]) if _NUMBER.fullmatch(self[name]) else 0
+
+    def growth(self, name: str, earlier: ServerInfo) -> int:
+        """Return by how much a counter has grown since `earlier`, or since it was reset."""
+        now, before = self.number(name), earlier.number(name)
+        return now - before if now >= before else now
 
     def calls(self, commands: Container[str]) -> dict[str, int]:
         """Return how often each of `commands` has run, if at all. A request that the server rejected has not run."""

@@ -15,7 +15,10 @@ from urllib.parse import parse_qs
 from raftkv.client.direct import Argument
 from raftkv.client.url import Settings, parse_url
 from raftkv.errors import InvalidSettings, ReplyError
+from raftkv_cli.data.libraries import sources_by_name
 from raftkv_cli.redis_import.connection import SourceConnection
+from raftkv_cli.redis_import.denials import Denials
+from raftkv_cli.redis_import.page_sizes import SOURCE_PAGE_BYTES, OrderedPageSize, PageSize, reply_bytes
 
 Request = tuple[Argument, ...]
 
@@ -23,9 +26,8 @@ _SCHEMES: Final = {"redis": "redis", "rediss": "rediss", "valkey": "redis", "val
 _DEFAULT_PORT: Final = 6379
 _PROBED_DATABASES: Final = 1024
 """How many databases are tried on a server that forbids INFO."""
-_KEYS_PER_PAGE: Final = 1000
-PAGE_BYTES: Final = 1 << 20
-PAGE_ELEMENTS: Final = 1000
+_MEMORY_SAMPLES: Final = 10_000
+"""How many elements, or nodes of a list or stream, MEMORY USAGE may visit. The source serves no client meanwhile."""
 
 
 def parse_source_url(
@@ -67,13 +69,17 @@ class Reader(Protocol):
     def call(self, *request: Argument) -> Any:
         """Return the reply to one request. An error reply is raised."""
 
+    def page_size(self, key: bytes, length_command: str) -> PageSize:
+        """Return the page size for reading all of the collection `key`."""
+
 
 class Source:
     """A connection to the source. Every method raises `Unreachable` if the server does not answer."""
 
     def __init__(self, connection: SourceConnection) -> None:
         self._connection = connection
-        self.has_expire_time = True
+        self.has_expire_time = False
+        self.denials = Denials()
 
     def log_in(self) -> None:
         """Log in, and check that keys can be listed.
@@ -96,11 +102,38 @@ class Source:
 
     def pipeline(self, requests: Sequence[Request]) -> list[Any]:
         """Return the replies to `requests`, with errors as values."""
-        return self._connection.pipeline(requests) if requests else []
+        replies = self._connection.pipeline(requests) if requests else []
+        for request, reply in zip(requests, replies, strict=True):
+            if isinstance(reply, ReplyError):
+                self.denials.add(request[0], reply, is_redis_7=self.has_expire_time)
+        return replies
 
     def each(self, command: bytes, keys: Sequence[bytes]) -> list[Any]:
         """Return the reply to `command` for each key, with errors as values."""
-        return self._connection.each(command, keys)
+        replies = self._connection.each(command, keys)
+        if replies and isinstance(replies[0], ReplyError):
+            self.denials.add(command, replies[0], is_redis_7=self.has_expire_time)
+        return replies
+
+    def measure(self, key: bytes, length_command: str) -> tuple[int, int]:
+        """Return the length of a collection, and about how many bytes it takes. What is not known is 0."""
+        length, size = self.pipeline([(length_command, key), ("MEMORY", "USAGE", key, "SAMPLES", _MEMORY_SAMPLES)])
+        return length if isinstance(length, int) else 0, size if isinstance(size, int) else 0
+
+    def page_size(self, key: bytes, length_command: str) -> PageSize:
+        """Return the page size for reading all of the collection `key`."""
+        length, size = self.measure(key, length_command)
+        if length_command in ("LLEN", "XLEN"):
+            return OrderedPageSize(length, size)
+        return PageSize(SOURCE_PAGE_BYTES, mean_element_bytes=size // max(length, 1))
+
+    def libraries(self, listing: Sequence[Any]) -> dict[bytes, bytes]:
+        """Return the code of the libraries in a reply to FUNCTION LIST, by name. Each takes a reply of its own."""
+        found: dict[bytes, bytes] = {}
+        for library in listing:
+            name = library[library.index(b"library_name") + 1]
+            found |= sources_by_name(self.call("FUNCTION", "LIST", "LIBRARYNAME", name, "WITHCODE"))
+        return found
 
     def databases(self) -> dict[int, int]:
         """Return the number of keys in each database that has any."""
@@ -116,10 +149,11 @@ class Source:
 
     def key_pages(self) -> Iterator[list[bytes]]:
         """Yield the keys of the selected database, a page at a time."""
-        cursor = b"0"
+        cursor, size = b"0", PageSize(SOURCE_PAGE_BYTES)
         previous: set[bytes] = set()
         while True:
-            cursor, keys = self.call("SCAN", cursor, "COUNT", _KEYS_PER_PAGE)
+            cursor, keys = self.call("SCAN", cursor, "COUNT", size.count)
+            size.adjust(reply_bytes(keys))
             # When the server's table shrinks, SCAN repeats some of the keys that it has just returned.
             yield [key for key in dict.fromkeys(keys) if key not in previous]
             previous = set(keys) or previous
@@ -132,17 +166,6 @@ class Source:
             return self.each(b"PEXPIRETIME", keys)
         ttls, start_ms = self.each(b"PTTL", keys), now_ms()
         return [start_ms + ttl if isinstance(ttl, int) and ttl >= 0 else ttl for ttl in ttls]
-
-
-class PageSize:
-    """The number of elements to request next, adjusted so that a page has about `PAGE_BYTES`."""
-
-    def __init__(self) -> None:
-        self.count = 1
-
-    def adjust(self, page_bytes: int) -> None:
-        """Take into account that the latest page had `page_bytes`."""
-        self.count = max(1, min(PAGE_ELEMENTS, 2 * self.count, self.count * PAGE_BYTES // (page_bytes + 1)))
 
 
 def now_ms() -> int:

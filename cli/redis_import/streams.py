@@ -8,9 +8,12 @@ from typing import Any, Final
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
 from raftkv_cli.data.records import Element
 from raftkv_cli.data.stream_steps import Step, claim, empty_stream, with_placeholders
-from raftkv_cli.redis_import.source import PAGE_ELEMENTS, PageSize, Reader, Request, now_ms
+from raftkv_cli.redis_import.page_sizes import SOURCE_PAGE_BYTES, PageSize, reply_bytes
+from raftkv_cli.redis_import.source import Reader, Request, now_ms
 
 _MAX_ID_PART: Final = (1 << 64) - 1
+_FIRST_PENDING_ENTRIES: Final = 250
+"""Every round reads them, and only the name of a consumer can make one large."""
 
 
 def stream_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Request]:
@@ -38,10 +41,14 @@ def stream_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Reque
 
 def entries_of(source: Reader, key: bytes, last: bytes = b"+") -> Iterator[Element]:
     """Yield the entries of the stream `key` up to the ID `last`."""
-    start: bytes | None = b"-"
-    size = PageSize()
+    return entries_after(source, key, b"0-0", last, source.page_size(key, "XLEN"))
+
+
+def entries_after(source: Reader, key: bytes, known: bytes, last: bytes, size: PageSize) -> Iterator[Element]:
+    """Yield the entries after the ID `known`, up to the ID `last`."""
+    start = _after(known, last)
     while start and (page := source.call("XRANGE", key, start, last, "COUNT", size.count)):
-        size.adjust(sum(len(item) for _, fields in page for item in fields))
+        size.adjust(sum(reply_bytes(fields) for _, fields in page))
         yield from ((entry_id, *fields) for entry_id, fields in page)
         start = _after(page[-1][0], last)
 
@@ -74,7 +81,10 @@ def _claims(source: Reader, key: bytes, target: bytes, group: bytes, last: bytes
 def pending_of(source: Reader, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
     """Yield the ID, the consumer and the delivery of each pending entry of `group`, up to the ID `last`."""
     start: bytes | None = b"-"
-    while start and (page := source.call("XPENDING", key, group, start, last, PAGE_ELEMENTS)):
+    size = PageSize(SOURCE_PAGE_BYTES)
+    size.count = _FIRST_PENDING_ENTRIES
+    while start and (page := source.call("XPENDING", key, group, start, last, size.count)):
+        size.adjust(reply_bytes([entry[1] for entry in page]))
         read_at_ms = now_ms()
         for entry_id, consumer, idle_ms, deliveries in page:
             # An entry that XNACK has released has the consumer "" and the idle time -1. Anyone may claim it at once.

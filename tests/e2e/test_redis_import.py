@@ -10,7 +10,8 @@ from raftkv.errors import InvalidSettings
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
 from raftkv_cli.redis_import.keys import COLLECTIONS
-from raftkv_cli.redis_import.source import PageSize, parse_source_url
+from raftkv_cli.redis_import.page_sizes import PageSize
+from raftkv_cli.redis_import.source import parse_source_url
 from tests.e2e.redis_data import contents, fill, running_redis
 from tests.tls.certificates import write_certificates
 
@@ -45,7 +46,8 @@ def test_every_type_is_copied_exactly(source, target, count, forbidden):
     expected = contents(source)
     source.call("ACL", "SETUSER", "reader", "on", ">p@ss", "~*", "+@all", "-@write", *forbidden)
     result = run_import(f"redis://reader:p%40ss@{source.address}", target.address)
-    assert (result.exit_code, result.output) == (0, f"copied {len(expected)} keys\n")
+    assert (result.exit_code, result.stdout) == (0, f"copied {len(expected)} keys\n")
+    assert len(result.stderr.splitlines()) == len(forbidden)
     assert contents(target) == expected == contents(source)
 
 

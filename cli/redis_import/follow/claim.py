@@ -22,13 +22,13 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.client import Client
-from raftkv.errors import RaftkvError, ReplyError
+from raftkv.errors import RaftkvError, ReplyError, Unavailable
 from raftkv_cli.hints import Hint
+from raftkv_cli.redis_import.follow.advice import NAME, start_again
 from raftkv_cli.redis_import.follow.early_writes import WriteCounters, own_transaction
 
-NAME: Final = "raftkv-import/follow"
-"""The name of the lock, and of the registry key with the `Move`."""
 LEASE_MS: Final = 4000
+_MAX_LOST_LEASES: Final = 10
 _OTHER_IMPORTER: Final = "another importer is following into this cluster; use that one, or stop it and run this again"
 
 
@@ -50,14 +50,6 @@ class Move(Struct):
     finished: bool = False
 
 
-def start_again() -> str:
-    """Return the advice for a move that cannot continue."""
-    return (
-        "To discard ALL data in the cluster and start again, as after a rehearsal, send FLUSHALL and FUNCTION FLUSH "
-        f"with `{Hint.SHELL.line()}`, and run `{Hint.DELETE_REGISTRY_KEY.line(NAME)}`"
-    )
-
-
 def _refusal(reason: str) -> click.ClickException:
     return click.ClickException(f"{reason}. {start_again()}")
 
@@ -71,6 +63,7 @@ class Claim:
         self._move = Move("", 0, {})
         self._lease = 0
         self._token = 0
+        self._lost_leases = 0
         self._closed = threading.Event()
 
     @property
@@ -153,9 +146,16 @@ class Claim:
         except ReplyError as error:
             if error.code != "LOCKLOST":
                 raise
+            self._lost_leases += 1
+            if self._lost_leases >= _MAX_LOST_LEASES:
+                raise Unavailable(f"the importer's lease has ended {_MAX_LOST_LEASES} times in a row") from error
             self._lock()
             if (move := self._load()) is None or move.importer != self._move.importer:
-                raise click.ClickException("another importer has taken over; run this again to continue") from error
+                raise click.ClickException(
+                    "another importer has taken over; its output says what to do next"
+                ) from error
+        else:
+            self._lost_leases = 0
 
     def check_all(self) -> None:
         """Check the lock, and the writes at the cluster's current nodes."""

@@ -29,6 +29,7 @@ class Console:
         self._as_json = as_json
         self._phase = ""
         self._next_line_s = 0.0
+        self._is_asking = False
         self.requests = 0
         self.answered = 0
         self._previous_handler = signal.signal(signal.SIGUSR1, self._request)
@@ -61,11 +62,26 @@ class Console:
         """Wait for `seconds`, or until the user asks to finish."""
         end_s = time.monotonic() + seconds
         while True:
-            if _has_terminal() and select.select([sys.stdin], [], [], 0)[0] and os.read(sys.stdin.fileno(), 4096):
-                self._request()
+            if _has_terminal() and select.select([sys.stdin], [], [], 0)[0]:
+                for line in os.read(sys.stdin.fileno(), 4096).splitlines():
+                    self._handle_line(line.strip().lower())
             if self.requests > self.answered or time.monotonic() >= end_s:
                 return
             time.sleep(_POLL_S)
+
+    def _handle_line(self, text: bytes) -> None:
+        """A line with text may have been meant as a command, and a cutover is final."""
+        if self._is_asking:
+            self._is_asking = False
+            if text in (b"y", b"yes"):
+                self._request()
+            else:
+                self.say("still following; press Enter to cut over")
+        elif text:
+            self._is_asking = True
+            self.say("the importer takes no commands. Cut over now, and stop following for good? [y/N]")
+        else:
+            self._request()
 
     def _request(self, *_: object) -> None:
         self.requests += 1

@@ -16,15 +16,17 @@ import click
 
 from raftkv.client import Client
 from raftkv.client.url import DATABASES
-from raftkv_cli.data.report import Summary, counted_keys, key_name
+from raftkv_cli.data.report import Summary, counted_keys, key_name, print_notes
 from raftkv_cli.redis_import.collections import split_page
-from raftkv_cli.redis_import.follow.claim import Claim, start_again
+from raftkv_cli.redis_import.follow.advice import continue_or_start_again, start_again
+from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.follow.console import Console
 from raftkv_cli.redis_import.follow.large_keys import HashCache
 from raftkv_cli.redis_import.follow.library_mirror import copy_libraries
 from raftkv_cli.redis_import.follow.live_source import PLAIN_IMPORT, LiveSource
 from raftkv_cli.redis_import.follow.mirror import Mirror
 from raftkv_cli.redis_import.follow.problems import Problem, report_problems
+from raftkv_cli.redis_import.follow.source_watch import SourceWatch
 from raftkv_cli.redis_import.server_info import ServerInfo
 
 QUIET_S: Final = 1.0
@@ -44,11 +46,21 @@ class FeedGap(Exception):
 class Follower:
     """Copies `source` through `clients`, one for each database. Every method may raise `FeedGap`."""
 
-    def __init__(self, source: LiveSource, clients: Sequence[Client[bytes]], claim: Claim, console: Console) -> None:
+    def __init__(
+        self,
+        source: LiveSource,
+        clients: Sequence[Client[bytes]],
+        claim: Claim,
+        console: Console,
+        watch: SourceWatch | None = None,
+    ) -> None:
         self._source = source
         self._clients = clients
         self._claim = claim
         self._console = console
+        self._watch = watch or SourceWatch()
+        self.has_caught_up = False
+        """Whether a round has followed the full pass."""
         self._cache = HashCache()
         self._mirrors: dict[int, Mirror] = {}
         self._info = source.info()
@@ -61,6 +73,7 @@ class Follower:
         self._round_s = 0.0
         self._shown_problems: set[Problem] = set()
         claim.check_source(self._info["run_id"])
+        print_notes(self._watch.observe(self._info))
 
     def copy_all(self) -> None:
         """Copy what differs, and delete what the source lacks."""
@@ -91,6 +104,7 @@ class Follower:
                 console.say(f"not finished: the source still runs {', '.join(commands[:5])}; stop its writers first")
             began_s = time.monotonic()
             changed = self.round()
+            self.has_caught_up = True
             took_s = time.monotonic() - began_s
             self._show_round(changed, took_s)
             console.wait(_ROUND_INTERVAL_S - took_s)
@@ -99,6 +113,7 @@ class Follower:
         """Copy all that has changed since the last round, and return the number of announced names."""
         before, self._info = self._info, self._source.info()
         self._claim.check_source(self._info["run_id"])
+        print_notes([*self._watch.observe(self._info), *self._source.keys.denials.take_notes()])
         self._claim.check_all()
         names = self._source.feed.take()
         if names is None:
@@ -109,7 +124,7 @@ class Follower:
         if retry_failed or self._info.called_since(before, _LIBRARY_WRITES):
             self._copy_libraries()
         for mirror in self._each_mirror():
-            mirror.copy_changed(names | mirror.failed.keys() if retry_failed else names)
+            mirror.copy_changed(names | mirror.failed.keys() if retry_failed else names, before)
         self._limit_failures()
         return len(names)
 
@@ -134,6 +149,7 @@ class Follower:
             raise FeedGap(f"the source ran {', '.join(commands)}")
 
     def _finish(self) -> Summary:
+        print_notes(self._watch.cutover_notes(self._source.keys, self._source.info()))
         self._claim.check_writes(ask_silent=True)
         summary = report_problems(self._problems())
         summary.failed += sum(keys for db, keys in self._sizes.items() if db >= DATABASES)
@@ -180,7 +196,8 @@ class Follower:
             examples = ", ".join(f'"{key_name(name)}"' for name in sorted(self._suspects)[:5])
             raise click.ClickException(
                 f"the copy differs in {counted_keys(len(self._suspects))}, such as {examples}, although the source "
-                f"announced no change. If no program has written to the cluster, {PLAIN_IMPORT}. {start_again()}"
+                f"announced no change. If no program has written to the cluster, discard the copy, {PLAIN_IMPORT}. "
+                f"{start_again()}"
             )
 
     def _copy_libraries(self) -> None:
@@ -207,7 +224,7 @@ class Follower:
         if sum(len(mirror.failed) for mirror in self._mirrors.values()) > MAX_FAILED_KEYS:
             self._show_problems(set())
             raise click.ClickException(
-                f"more than {counted_keys(MAX_FAILED_KEYS)} cannot be copied; remove the cause, and run this again"
+                f"more than {counted_keys(MAX_FAILED_KEYS)} cannot be copied; remove the cause. {continue_or_start_again()}"
             )
 
     def _show_round(self, changed: int, took_s: float) -> None:

@@ -17,7 +17,10 @@ from raftkv_cli.data.destination import KEY_ERRORS, Destination, Request, in_bat
 from raftkv_cli.data.records import Element
 from raftkv_cli.redis_import.collections import elements_of
 from raftkv_cli.redis_import.follow.differences import element_hash, entry_changes, list_changes, member_changes
+from raftkv_cli.redis_import.follow.moving_lists import aligned_pages
+from raftkv_cli.redis_import.follow.stream_appends import end_changes, is_same_stream
 from raftkv_cli.redis_import.follow.stream_groups import (
+    Counters,
     Group,
     count_group_items,
     group_changes,
@@ -25,15 +28,15 @@ from raftkv_cli.redis_import.follow.stream_groups import (
     read_groups,
 )
 from raftkv_cli.redis_import.keys import COLLECTIONS
+from raftkv_cli.redis_import.page_sizes import OrderedPageSize, PageSize
+from raftkv_cli.redis_import.server_info import ServerInfo
 from raftkv_cli.redis_import.source import Source
-from raftkv_cli.redis_import.streams import entries_of
+from raftkv_cli.redis_import.streams import entries_after, entries_of
 
 MAX_BYTES: Final = 256 << 20
 """The limit for the hashes of all collections, and so of one."""
 _ELEMENT_BYTES: Final = 160
 _GROUP_ITEM_BYTES: Final = 1000
-_ATOMIC_LIST_BYTES: Final = 32 << 20
-"""A list up to this size is read with one command. Pops would make pages skip elements, and so enlarge the difference."""
 
 
 class HashCache:
@@ -70,6 +73,9 @@ class _ClusterReader:
             raise reply
         return reply
 
+    def page_size(self, key: bytes, length_command: str) -> PageSize:
+        return PageSize()
+
 
 class LargeKeys:
     """The large collections of the database `db`, which `source` has selected. The cluster is read through `cluster`."""
@@ -80,34 +86,72 @@ class LargeKeys:
         self._cluster = _ClusterReader(cluster)
         self._writer = writer
         self._cache = cache
+        self._entry_bytes: dict[bytes, float] = {}
+        """The streams that this object has copied, with the mean size of an entry at that time."""
 
-    def copy(self, key: bytes, kind: bytes) -> None:
-        """Make `key` equal to the source's, which has the type `kind`. Raises `KEY_ERRORS` if that is impossible."""
+    def forget(self, key: bytes) -> None:
+        """Drop what is known about a key that is written or deleted in another way."""
+        self._cache.pop(self._db, key)
+        self._entry_bytes.pop(key, None)
+
+    def copy(self, key: bytes, kind: bytes, since: ServerInfo | None = None) -> None:
+        """Make `key` equal to the source's, which has the type `kind`. Raises `KEY_ERRORS` if that is impossible.
+
+        `since` is the source's INFO from before all changes that the last copy of `key` may lack.
+        """
         hashes = self._cache.pop(self._db, key)
+        length, size = self._source.measure(key, "XLEN") if kind == b"stream" else (0, 0)
         try:
-            self._cache.put(self._db, key, self._write_difference(key, kind, hashes))
+            self._prepare(key, kind)
+            is_appended = kind == b"stream" and since is not None and self._append(key, hashes, size, since)
+            if not is_appended:
+                hashes = self._write_difference(key, kind, hashes)
+            if hashes is not None:
+                self._cache.put(self._db, key, hashes)
         except KEY_ERRORS:
             self._write(chain([("DEL", key)], COLLECTIONS[kind].requests(self._source, key, key)))
+        if kind == b"stream":
+            self._entry_bytes[key] = size / max(length, 1)
         expires_at_ms = self._source.call("PEXPIRETIME", key)
         if expires_at_ms != -1:
             self._writer.run(("PEXPIREAT", key, max(expires_at_ms, 1)))
 
-    def copy_groups(self, key: bytes) -> None:
+    def copy_groups(self, key: bytes, since: ServerInfo | None) -> None:
         """Like `copy`, for a stream whose entries and TTL are not known to have changed."""
         with suppress(*KEY_ERRORS):
             groups = self._read_source_groups(key)
             if read_counters(self._source, key) == read_counters(self._cluster, key):
                 self._write_groups(key, groups)
                 return
-        self.copy(key, b"stream")
+        self.copy(key, b"stream", since)
 
-    def _write_difference(self, key: bytes, kind: bytes, hashes: Any) -> Any:
-        """Return the new hashes."""
-        _check_memory(self._source.call(COLLECTIONS[kind].length_command, key) * _ELEMENT_BYTES)
+    def _prepare(self, key: bytes, kind: bytes) -> None:
+        """Remove the TTL of the cluster's collection, and check that it still exists."""
         if self._cluster.call("PEXPIRETIME", key) > 0:
             self._writer.run(("PERSIST", key))
         if self._cluster.call("TYPE", key) != kind:
             raise InvalidRequest("the cluster has no such collection")
+
+    def _append(self, key: bytes, hashes: dict[bytes, int] | None, size: int, since: ServerInfo) -> bool:
+        """Copy the changes at both ends of a stream of `size` bytes. Return False if it may have others."""
+        if key not in self._entry_bytes:
+            return False
+        groups = self._read_source_groups(key)
+        wanted, found = read_counters(self._source, key), read_counters(self._cluster, key)
+        if wanted.first is None or not is_same_stream(self._source, wanted, since):
+            return False
+        new = min(wanted.added - found.added, wanted.length)
+        new_bytes = size - int((wanted.length - new) * self._entry_bytes[key])
+        entries = entries_after(self._source, key, found.last, wanted.last, OrderedPageSize(new, new_bytes))
+        self._write(chain(end_changes(key, hashes, wanted.first, entries), [_set_counters(key, wanted)]))
+        if read_counters(self._cluster, key) != wanted:  # entries between the ends were deleted
+            return False
+        self._write_groups(key, groups)
+        return True
+
+    def _write_difference(self, key: bytes, kind: bytes, hashes: Any) -> Any:
+        """Return the new hashes."""
+        _check_memory(self._source.call(COLLECTIONS[kind].length_command, key) * _ELEMENT_BYTES)
         if hashes is None:
             hashes = self._read_hashes(key, kind.decode())
         if kind == b"list":
@@ -126,17 +170,20 @@ class LargeKeys:
         return {element[0]: element_hash(kind, element) for element in _bounded(elements)}
 
     def _read_list(self, key: bytes) -> list[bytes]:
-        size = self._source.optional("MEMORY", "USAGE", key, "SAMPLES", 0)
-        if size is not None and size <= _ATOMIC_LIST_BYTES:
-            return [*self._source.call("LRANGE", key, 0, -1)]
-        return [element[0] for element in _bounded(elements_of(self._source, key, "list"))]
+        items: list[bytes] = []
+        size = 0
+        for page in aligned_pages(self._source, key):
+            size += sum(map(len, page))
+            _check_memory(size)
+            items += page
+        return items
 
     def _write_stream(self, key: bytes, hashes: dict[bytes, int]) -> None:
         groups = self._read_source_groups(key)  # first, so that none is beyond the entries that are copied
         wanted = read_counters(self._source, key)
-        set_counters = ("XSETID", key, wanted.last, "ENTRIESADDED", wanted.added, "MAXDELETEDID", wanted.deleted)
-        self._write(chain(entry_changes(key, hashes, entries_of(self._source, key, wanted.last)), [set_counters]))
-        if read_counters(self._cluster, key) != wanted._replace(length=len(hashes)):
+        changes = entry_changes(key, hashes, entries_of(self._source, key, wanted.last))
+        self._write(chain(changes, [_set_counters(key, wanted)]))
+        if read_counters(self._cluster, key) != wanted._replace(length=len(hashes), first=next(iter(hashes), None)):
             raise InvalidRequest("the stream's counters cannot go back")
         self._write_groups(key, groups)
 
@@ -154,6 +201,10 @@ class LargeKeys:
     def _write(self, requests: Iterable[Request]) -> None:
         for batch in in_batches(requests):
             self._writer.run(*batch)
+
+
+def _set_counters(key: bytes, counters: Counters) -> Request:
+    return "XSETID", key, counters.last, "ENTRIESADDED", counters.added, "MAXDELETEDID", counters.deleted
 
 
 def _bounded(elements: Iterable[Element]) -> Iterator[Element]:

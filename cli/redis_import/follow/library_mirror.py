@@ -22,7 +22,7 @@ def libraries_of(group: Client[bytes]) -> dict[bytes, bytes]:
 
 def copy_libraries(source: Source, client: Client[bytes], claim: Claim) -> dict[bytes, str]:
     """Copy and delete libraries. Return the names of those that still differ, with the reasons."""
-    wanted = sources_by_name(source.call("FUNCTION", "LIST", "WITHCODE"))
+    wanted = source.libraries(source.call("FUNCTION", "LIST"))
     failed = {}
     for group_name, group in client.groups().items():
         found = libraries_of(group)

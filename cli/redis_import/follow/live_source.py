@@ -12,6 +12,7 @@ from raftkv.client.direct import Argument, Unreachable
 from raftkv.client.url import Settings
 from raftkv.errors import ReplyError
 from raftkv_cli.redis_import.connection import SourceConnection
+from raftkv_cli.redis_import.follow.advice import start_again
 from raftkv_cli.redis_import.follow.feed import Feed
 from raftkv_cli.redis_import.server_info import ServerInfo, write_commands
 from raftkv_cli.redis_import.source import Source
@@ -111,4 +112,8 @@ def _check_role(info: ServerInfo) -> None:
     if info["cluster_enabled"] == "1":
         raise click.ClickException(f"a Redis Cluster cannot be followed; {PLAIN_IMPORT}, for each primary")
     if info["role"] == "slave":
-        raise _unsuitable(f"it is a replica. Follow its primary, {info['master_host']}:{info['master_port']}")
+        raise click.ClickException(
+            f"the source cannot be followed: it is a replica. Follow its primary, "
+            f"{info['master_host']}:{info['master_port']}, or {PLAIN_IMPORT}. A move cannot continue from another "
+            f"server, so if one has begun, discard its copy first. {start_again()}"
+        )

@@ -18,7 +18,9 @@ from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.follow.guarded_writes import GuardedDestination
 from raftkv_cli.redis_import.follow.large_keys import HashCache, LargeKeys
 from raftkv_cli.redis_import.keys import KeyPage, WholeKey
-from raftkv_cli.redis_import.source import PAGE_BYTES, Source
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES
+from raftkv_cli.redis_import.server_info import ServerInfo
+from raftkv_cli.redis_import.source import Source
 from raftkv_cli.redis_import.source_records import read_parts
 from raftkv_cli.shards.keys import revisions_of
 
@@ -40,7 +42,6 @@ class Mirror:
         self._client = client
         self._cluster = Destination(client)
         self._writer = GuardedDestination(client, claim)
-        self._cache = cache
         self._large = LargeKeys(source, db, self._cluster, self._writer, cache)
         self._streams: dict[bytes, int | None] = {}
         """All streams. A small one has the hash of what was written."""
@@ -56,28 +57,35 @@ class Mirror:
         for page in key_pages(self._client):
             yield [name for name, count in zip(page, self._source.each(b"EXISTS", page), strict=True) if count != 1]
 
-    def copy_changed(self, names: set[bytes]) -> None:
-        """Copy or delete `names`, and copy the consumer groups of all streams."""
+    def copy_changed(self, names: set[bytes], since: ServerInfo) -> None:
+        """Copy or delete `names`, which changed after the INFO `since`, and copy the consumer groups of all streams."""
         self.costs_s = {}
         other_streams = [name for name in self._streams if name not in names]
         for page in split_page([*names], 1):
-            self.copy(page)
+            self.copy(page, since)
         for page in split_page(other_streams, 1):
-            self.copy(page, only_groups=True)
+            self.copy(page, since, only_groups=True)
 
-    def copy(self, names: Sequence[bytes], *, compare: bool = False, only_groups: bool = False) -> None:
+    def copy(
+        self,
+        names: Sequence[bytes],
+        since: ServerInfo | None = None,
+        *,
+        compare: bool = False,
+        only_groups: bool = False,
+    ) -> None:
         """Copy or delete one page of keys. With `compare`, those that are equal are not written."""
         page = KeyPage(self._source, names)
         for batch in _joined(self._outdated(page, names, compare=compare)):
             self._write(batch, page)
         for name, kind in page.large.items():
-            self._copy_large(name, kind, page, only_groups=only_groups)
+            self._copy_large(name, kind, page, since, only_groups=only_groups)
         for name in names:
             self.failed.pop(name, None)
             if name not in page.large:
-                self._cache.pop(self.db, name)
+                self._large.forget(name)
         for name in page.failed:
-            self._cache.pop(self.db, name)
+            self._large.forget(name)
             self._streams.pop(name, None)
         self.failed |= page.failed
         if extra := self._existing([*page.missing, *page.failed]):
@@ -116,13 +124,15 @@ class Mirror:
             if reply != b"OK":
                 page.refused(key.name, key.type, reply)
 
-    def _copy_large(self, name: bytes, kind: bytes, page: KeyPage, *, only_groups: bool) -> None:
+    def _copy_large(
+        self, name: bytes, kind: bytes, page: KeyPage, since: ServerInfo | None, *, only_groups: bool
+    ) -> None:
         began_s = time.monotonic()
         try:
             if only_groups and kind == b"stream":
-                self._large.copy_groups(name)
+                self._large.copy_groups(name, since)
             else:
-                self._large.copy(name, kind)
+                self._large.copy(name, kind, since)
         except KEY_ERRORS as error:
             page.failed[name] = str(error)
         if kind == b"stream":

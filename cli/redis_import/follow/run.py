@@ -17,14 +17,19 @@ from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import client_settings, url_of
 from raftkv_cli.data.report import Summary, print_notes
 from raftkv_cli.progress import interrupt_on_sigterm
+from raftkv_cli.redis_import.follow.advice import continue_or_start_again
 from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.follow.console import Console
 from raftkv_cli.redis_import.follow.early_writes import WriteCounters
 from raftkv_cli.redis_import.follow.follower import FeedGap, Follower, has_keys
 from raftkv_cli.redis_import.follow.library_mirror import libraries_of
 from raftkv_cli.redis_import.follow.live_source import open_live_source
+from raftkv_cli.redis_import.follow.source_watch import SourceWatch
 
 _RECONNECT_PAUSE_S: Final = 0.3
+MAX_FAILED_PASSES: Final = 5
+"""The import stops once this many full passes in a row have failed, and it has tried for the timeout."""
+_BUFFER_LIMITS: Final = "check the source's log, and its client-output-buffer-limit and maxmemory-clients"
 _HIDDEN_SETTING: Final = (
     "the source does not show its notify-keyspace-events, so the cutover will compare all keys; for a short pause, "
     "permit CLIENT TRACKING or CONFIG GET"
@@ -36,6 +41,7 @@ def follow_source(
 ) -> Summary:
     """Keep the cluster at `server` equal to the source of `settings`, and return the result of the cutover."""
     with interrupt_on_sigterm(), closing(Console(as_json=as_json)) as console, ExitStack() as stack:
+        claim = None
         try:
             with open_live_source(settings, timeout_s) as source:
                 run_id = source.info()["run_id"]
@@ -45,12 +51,15 @@ def follow_source(
             clients, claim = claim_cluster(stack, server, run_id, timeout_s)
             summary = _follow(settings, clients, claim, console, timeout_s, clock_difference_s)
         except (RaftkvError, KeyboardInterrupt) as error:
+            advice = continue_or_start_again() if claim else "This run has copied nothing"
             raise click.ClickException(
                 f"the import stopped before the cutover ({str(error) or 'it was interrupted'}); keep the programs on "
-                "the source, and run this again to continue"
+                f"the source. {advice}"
             ) from error
         if summary.problems:
-            console.say("incomplete: the cluster has all but the data listed; remove the cause, and run this again")
+            console.say(
+                f"incomplete: the cluster has all but the data listed; remove the cause. {continue_or_start_again()}"
+            )
         else:
             console.say("finished: both sides are equal; point the programs at the cluster")
         return summary
@@ -79,22 +88,45 @@ def _follow(
     clock_difference_s: float,
 ) -> Summary:
     is_verified = False
-    lost_at_s: float | None = None
+    watch, retries = SourceWatch(), _Retries(timeout_s)
     while True:
+        follower = None
         try:
             with open_live_source(settings, timeout_s) as source:
-                lost_at_s = None
-                follower = Follower(source, clients, claim, console)
+                follower = Follower(source, clients, claim, console, watch)
                 follower.copy_all()
                 if not is_verified:
                     follower.verify(clock_difference_s)
                     is_verified = True
                 return follower.follow()
         except FeedGap as gap:
+            retries.check(follower, str(gap))
             console.say(f"{gap}; comparing all keys again")
         except Unreachable as error:
-            lost_at_s = lost_at_s or time.monotonic()
-            if time.monotonic() > lost_at_s + timeout_s:
-                raise
+            retries.check(follower, f"{error}; {_BUFFER_LIMITS}" if follower else str(error))
             console.progress("lost the source", f"{error}; connecting again")
             time.sleep(_RECONNECT_PAUSE_S)
+
+
+class _Retries:
+    """Limits the attempts to connect to the source, and the full passes that fail."""
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._connected_at_s = self._caught_up_at_s = time.monotonic()
+        self._failed_passes = 0
+
+    def check(self, follower: Follower | None, cause: str) -> None:
+        """Count an attempt, which has no `follower` if it did not connect. Raise `RaftkvError` if it was the last."""
+        now_s = time.monotonic()
+        if follower is None:
+            if now_s > self._connected_at_s + self._timeout_s:
+                raise Unreachable(cause)
+            return
+        self._connected_at_s = now_s
+        if follower.has_caught_up:
+            self._caught_up_at_s, self._failed_passes = now_s, 0
+            return
+        self._failed_passes += 1
+        if self._failed_passes >= MAX_FAILED_PASSES and now_s > self._caught_up_at_s + self._timeout_s:
+            raise RaftkvError(f"{self._failed_passes} full passes in a row have failed: {cause}")

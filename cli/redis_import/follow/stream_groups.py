@@ -26,18 +26,22 @@ class Group(NamedTuple):
 
 
 class Counters(NamedTuple):
-    """A stream's length, last ID, number of entries ever added, and greatest deleted ID."""
+    """A stream's length, last ID, number of entries ever added, greatest deleted ID, and first ID if it has entries."""
 
     length: int
     last: bytes
     added: int
     deleted: bytes
+    first: bytes | None
 
 
 def read_counters(server: Reader, key: bytes) -> Counters:
     """Return the counters of the stream `key`."""
     info = as_dict(server.call("XINFO", "STREAM", key))
-    return Counters(info[b"length"], info[b"last-generated-id"], info[b"entries-added"], info[b"max-deleted-entry-id"])
+    first = info[b"first-entry"][0] if info[b"first-entry"] else None
+    return Counters(
+        info[b"length"], info[b"last-generated-id"], info[b"entries-added"], info[b"max-deleted-entry-id"], first
+    )
 
 
 def count_group_items(server: Reader, key: bytes) -> int:

@@ -1,5 +1,6 @@
 """A plain import notes why its copy may be wrong, and still exits with 0 and deletes nothing."""
 
+import re
 import time
 from unittest.mock import Mock
 
@@ -46,6 +47,26 @@ def test_a_replica_writes_and_evictions_are_noted(sides, tmp_path, monkeypatch):
     run = Copier.run
     monkeypatch.setattr(Copier, "run", lambda copier: run(copier) or sides.change("INCR k"))
     assert "INCR" in notes(sides)
+    evict = "CONFIG SET maxmemory 1", "PING", "CONFIG SET maxmemory 0"
+    monkeypatch.setattr(Copier, "run", lambda copier: sides.change(*evict))
+    assert "evicted 1 key during the import" in notes(sides)
+
+
+def test_each_denied_command_is_noted_once(sides, tmp_path):
+    sides.source.call("RPUSH", "jobs", *range(1100))
+    sides.restrict("~*", "+@read", "+@connection", "+@transaction", "-@dangerous", "+info", "+time", "+function|list")
+    assert notes(sides) == ""
+    sides.restrict("~*", "+@read")
+    assert sorted(re.findall(r"denies (\w+)", notes(sides))) == [
+        "COMMAND",
+        "FUNCTION",
+        "INFO",
+        "SELECT",
+        "TIME",
+        "WATCH",
+    ]
+    with running_redis(tmp_path, "--rename-command", "FUNCTION", "") as hosted:
+        assert "libraries" in notes(Sides(hosted, sides.target))
 
 
 def test_an_old_file_and_that_of_a_shard_are_noted_once(sides, tmp_path):

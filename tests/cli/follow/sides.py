@@ -10,6 +10,7 @@ from raftkv.client.direct import DirectConnection
 from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
+from raftkv_cli.redis_import.follow.advice import NAME
 from raftkv_cli.redis_import.follow.console import Console
 from raftkv_cli.redis_import.follow.follower import Follower
 from raftkv_cli.redis_import.follow.live_source import open_live_source
@@ -61,6 +62,12 @@ class Sides:
 
     def assert_equal(self):
         assert contents(self.target) == contents(self.source)
+
+
+def end_lease(sides):
+    _, _, holders = sides.target.call("RAFTKV.LOCK.HOLDERS", NAME)
+    for _, lease, _ in holders:
+        sides.target.call("RAFTKV.LEASE.REVOKE", lease)
 
 
 def refusal(step):

@@ -9,16 +9,10 @@ import raftkv
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
 from raftkv_cli.redis_import.follow import claim, live_source
-from tests.cli.follow.sides import Sides, refusal, running_node
+from tests.cli.follow.sides import Sides, end_lease, refusal, running_node
 from tests.e2e.redis_data import contents, running_redis
 
 pytestmark = pytest.mark.long
-
-
-def end_lease(sides):
-    _, _, holders = sides.target.call("RAFTKV.LOCK.HOLDERS", claim.NAME)
-    for _, lease, _ in holders:
-        sides.target.call("RAFTKV.LEASE.REVOKE", lease)
 
 
 def test_a_cluster_with_other_keys_is_refused(sides):

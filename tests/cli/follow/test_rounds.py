@@ -18,7 +18,7 @@ from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 LATER_MS = 4_000_000_000_000
-READER = ("~*", "+@read", "+@connection", "+info", "+time", "+function|list")
+READER = ("~*", "+@read", "+@connection", "-@dangerous", "+info", "+time", "+function|list")
 
 
 def random_change(random):

@@ -1,0 +1,116 @@
+"""An import keeps the source's replies small, and reads only the new entries of a stream."""
+
+import os
+
+import pytest
+
+from raftkv.client.pool import Connection
+from raftkv_cli.redis_import import keys
+from raftkv_cli.redis_import.connection import SourceConnection
+from raftkv_cli.redis_import.follow.moving_lists import aligned_pages
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES
+from raftkv_cli.redis_import.server_info import ServerInfo
+from raftkv_cli.redis_import.source import Source, parse_source_url
+from tests.e2e.redis_data import running_redis
+from tests.waiting import DEADLINE_SECONDS
+
+pytestmark = pytest.mark.long
+ELEMENT_BYTES = 50_000
+ADD = {
+    "list": lambda number, value: ("RPUSH", "k", value),
+    "hash": lambda number, value: ("HSET", "k", number, value),
+    "set": lambda number, value: ("SADD", "k", value),
+    "zset": lambda number, value: ("ZADD", "k", number, value),
+    "stream": lambda number, value: ("XADD", "k", "*", "f", value),
+    "strings": lambda number, value: ("SET", number, value),
+    "small lists": lambda number, value: ("RPUSH", number, value),
+    "names": lambda number, value: ("SET", value, 1),
+}
+
+
+def size_of(reply):
+    if isinstance(reply, list):
+        return sum(map(size_of, reply))
+    return len(reply) if isinstance(reply, bytes) else 0
+
+
+def bytes_sent(sides):
+    return ServerInfo(sides.source.call("INFO", "stats")).number("total_net_output_bytes")
+
+
+def add_entries(sides, key, values):
+    sides.change(*(f"XADD {key} 0-* f {value}" for value in values))
+
+
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("kind", ADD)
+def test_no_round_trip_takes_more_than_a_page_and_one_element(sides, monkeypatch, kind):
+    """The large elements lie together between small ones."""
+    small = [8] * (0 if kind in ("strings", "small lists", "names") else 600)
+    sizes, exchange = [], Connection._exchange
+
+    def measuring(connection, *arguments):
+        is_source = sides.source.address.endswith(f":{connection._socket.getpeername()[1]}")
+        replies = exchange(connection, *arguments)
+        sizes.append(size_of(replies) if is_source else 0)
+        return replies
+
+    def add():
+        lengths = [*small, *[ELEMENT_BYTES] * 40, *small]
+        sides.source.pipeline([ADD[kind](number, os.urandom(length)) for number, length in enumerate(lengths)])
+
+    add()
+    with monkeypatch.context() as patch:
+        patch.setattr(Connection, "_exchange", measuring)
+        with sides.following() as follower:
+            add()
+            follower.round()
+    assert ELEMENT_BYTES <= max(sizes) <= PAGE_BYTES + ELEMENT_BYTES
+    sides.assert_equal()
+
+
+@pytest.mark.parametrize("shift", [-150, -2, 2, 150])
+def test_a_queue_that_shifts_between_pages_is_read_without_gaps(tmp_path, shift):
+    with running_redis(tmp_path) as server:
+        jobs = [b"%d" % number for number in range(5000)]
+        server.call("RPUSH", "jobs", *jobs)
+        settings, _ = parse_source_url(server.address, None, None, [None] * 3)
+        read = []
+        with SourceConnection(settings, DEADLINE_SECONDS) as connection:
+            for page in aligned_pages(Source(connection), b"jobs"):
+                read += page
+                if shift > 0:
+                    server.call("LPUSH", "jobs", *["new"] * shift)
+                elif len(read) > 200:
+                    server.call("LPOP", "jobs", -shift)
+    assert read == jobs
+
+
+def test_appending_and_trimming_do_not_read_the_old_entries(sides):
+    add_entries(sides, "x", ["v" * 300] * 1100)
+    with sides.following() as follower:
+        follower.round()
+        for line in ("XADD x * f v", "XADD x MAXLEN 1050 * f v"):
+            before = bytes_sent(sides)
+            sides.change(line, "SET unrelated 1", "DEL unrelated")
+            follower.round()
+            assert bytes_sent(sides) - before < 50_000
+            sides.assert_equal()
+
+
+def test_a_stream_that_differs_only_between_its_ends_arrives_exactly(sides, monkeypatch):
+    monkeypatch.setattr(keys, "PAGE_ELEMENTS", 1)
+    for key in ("x", "renamed", "copied", "restored"):
+        add_entries(sides, key, ["first", key, "same", "same", "last"])
+    with sides.following() as follower:
+        for requests in (
+            [("DEL", "x"), *(("XADD", "x", "0-*", "f", value) for value in ("first", "new", "same", "same", "last"))],
+            [("RENAME", "renamed", "x")],
+            [("COPY", "copied", "x", "REPLACE")],
+            [("RESTORE", "x", 0, sides.source.call("DUMP", "restored"), "REPLACE")],
+            [("XDEL", "x", "0-4")],
+            [("XDEL", "x", "0-2"), ("XADD", "x", "*", "f", "v")],
+        ):
+            sides.source.pipeline(requests)
+            follower.round()
+            sides.assert_equal()
