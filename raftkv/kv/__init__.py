@@ -28,7 +28,7 @@ Applying entries:
     unless_expired     finds the reads that must wait for an expiry
     notifications/     derives keyspace notifications from an entry's changes
     local_state        a node's own setting and counters
-    changed_keys       the keys that an entry has changed, for the clients that cache them
+    access_log         the keys that an entry has changed and read, for the clients that cache them
     answer_cache       what an embedding program has read, until an entry changes it
     digest             the running hash that detects diverged replicas
     founding           the id that distinguishes clusters with the same settings

@@ -5,13 +5,15 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.errors import RaftkvError
-from raftkv.kv.command import Read, Write
+from raftkv.kv.command import Kind, Read, Write
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, reply_bytes
 
 INTERNAL_ERROR: Final = Failure("ERR", "internal error; the command had no effect")
 """The reply to a command that raised an unexpected exception."""
+
+_READ: Final = Kind.READ
 
 
 class Misrouted(RaftkvError):
@@ -40,6 +42,8 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
         TooSlowForLoop: discard `changes`, and apply the entry again without the inline limit.
     """
     changes.mark()
+    if changes.access_log is not None and changes.access_log.records_reads and command.kind is _READ:
+        changes.access_log.add_read(command, changes.rows)
     try:
         reply = command.apply(changes)
     except CommandError as error:

@@ -24,6 +24,7 @@ from typing import Any, Final, NoReturn, Protocol
 from xxhash import xxh3_64_digest
 
 from raftkv.kv import deletions
+from raftkv.kv.access_log import AccessLog
 from raftkv.kv.cleanup_debt import NO_DEBT
 from raftkv.kv.cost_limits import LONG_BYTES, SKIPPED_ROWS_PER_STEP, UNCOUNTED_ELEMENT_BYTES, TooSlowForLoop
 from raftkv.kv.databases import (
@@ -344,6 +345,7 @@ class Changes(Keyspace):
         "_plain_header",
         "_steps_per_slice",
         "_undo",
+        "access_log",
         "budget",
         "chunking",
         "collections",
@@ -417,6 +419,7 @@ class Changes(Keyspace):
         self.index = index
         self.version = version
         self.rows: Writes = {}
+        self.access_log: AccessLog | None = None
         self.faults: list[Exception] = []
         """Unexpected exceptions that commands raised."""
         self.budget = rules.budget()
@@ -1273,6 +1276,8 @@ class Changes(Keyspace):
             if self._transaction is not None:
                 for each in self._undo:
                     self._transaction.setdefault(each if callable(each) else each[0], each)
+            if self.access_log is not None:
+                self.access_log.rewritten += [each[0] for each in self._undo if not callable(each)]
             self._undo.clear()
         self._mark = len(self.rows)
         self._visits = self.limits.elements
@@ -1286,6 +1291,8 @@ class Changes(Keyspace):
         """Set the outer savepoint that `undo_transaction` returns to. Later calls of `mark` do not move it."""
         self.mark()
         self._transaction, self._transaction_mark = {}, self._mark
+        if self.access_log is not None:
+            self.access_log.begin_transaction()
 
     def end_transaction(self) -> None:
         """Keep every change since `begin_transaction`."""
@@ -1294,6 +1301,8 @@ class Changes(Keyspace):
     def undo_transaction(self) -> None:
         """Undo every change since `begin_transaction`."""
         self.mark()
+        if self.access_log is not None and self._transaction is not None:
+            self.access_log.undo_transaction()
         self._changed_again += self._mark - self._transaction_mark
         self._undo, self._transaction, self._mark = [*(self._transaction or {}).values()], None, self._transaction_mark
         self.rollback()

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from msgspec import Struct
 
-from raftkv.kv.scripts.read_keys import ScriptSignature
-from raftkv.kv.store import Writes
+from raftkv.kv.access_log import Access, Authors
 
 
 class LocalState(Struct):
@@ -18,15 +15,17 @@ class LocalState(Struct):
         lookups: the keys that this node's clients have looked up in reads.
         misses: how many of them did not exist.
         expired: the keys that expired in the entries that this process has applied.
-        keeps_last_rows: whether each entry leaves its rows in `last_rows`, from where `router.tracking` takes them.
-        tracked_scripts: the scripts for which it also leaves the keys that they have read, in `last_script_reads`.
+        keeps_accesses: whether each entry sets the next two attributes, for `router.tracking`.
+        last_accesses: the keys that the last entry has changed and read.
+        last_flushed: whether it has flushed a database, and swapped none.
+        authors: the commands in flight that get accesses of their own. Worker threads read it, so it is only replaced.
     """
 
     notification_flags: str = ""
     lookups: int = 0
     misses: int = 0
     expired: int = 0
-    keeps_last_rows: bool = False
-    last_rows: Writes = {}
-    tracked_scripts: Collection[ScriptSignature] = ()
-    last_script_reads: dict[ScriptSignature, dict[bytes, None]] = {}
+    keeps_accesses: bool = False
+    last_accesses: list[Access] = []
+    last_flushed: bool = False
+    authors: Authors = {}

@@ -30,6 +30,7 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
 from raftkv.kv import index_sweep, overwrite_filter, rank_migration, set_runs
+from raftkv.kv.access_log import Access, AccessLog, unattributed
 from raftkv.kv.answer_cache import AnswerCache
 from raftkv.kv.batch import (
     FORMAT_VERSION,
@@ -215,6 +216,16 @@ class _Entry(Struct, eq=False):
     clients: SessionChanges
     deleted_expired: bool = False
     command_bytes: int = 0
+    _accesses: list[Access] | None = None
+
+    def accesses(self) -> list[Access]:
+        """Return the keys that the finished entry has changed and read."""
+        if self._accesses is None:
+            log = self.changes.access_log
+            self._accesses = [] if log is None else log.accesses
+            if log is None or self.changes.cleared:
+                self._accesses.append(unattributed(self.changes.rows))
+        return self._accesses
 
 
 def read_position(rows: Rows) -> Position:
@@ -525,7 +536,7 @@ class KvMachine:
         batch = self._decode(index, payload)
         if batch.step is not None and RULES[self.machine_version].has_shards:
             return (yield from self._apply_step(index, term, batch, batch.step))
-        if batch.effects is not None and batch.scripts and self._may_take_effects():
+        if batch.effects is not None and batch.scripts and self._may_take_effects() and not self._has_authors(batch):
             if len(batch.effects) > _MAX_INLINE_EFFECTS_BYTES:
                 yield ApplyPhase.COMPUTE
             if (fitting := effects.fitting_effects(batch, self.digest, term)) is not None:
@@ -568,6 +579,10 @@ class KvMachine:
             yield ApplyPhase.COMPUTE
             registry_history.trim(changes, batch.registry_bytes)
         cleaned = len(changes.rows) if changes.has_backlog else 0
+        if self.local.authors and dry_run is None and self._has_authors(batch):
+            changes.mark()
+            changes.access_log = AccessLog(self.local.authors)
+            changes.access_log.end_access(changes.rows)  # no client is the author of an expiry
         results = yield from _run_commands(entry, batch)
         if changes.has_backlog and changes.rules.paces_cleanup:
             # A flush has removed rows of the cleanup, so the others are no longer the first.
@@ -621,8 +636,13 @@ class KvMachine:
         return bool(self.make_observer or self._stored_flags or self.local.notification_flags)
 
     def _may_take_effects(self) -> bool:
-        """Return whether an entry need not be executed here. Observers and tracked scripts need each command."""
-        return not (self._is_observed or self.local.tracked_scripts)
+        """Return whether an entry need not be executed here. Observers need each command."""
+        return not self._is_observed
+
+    def _has_authors(self, batch: Batch) -> bool:
+        """Return whether `batch` holds commands for which this node's tracking clients need an `AccessLog`."""
+        authors = self.local.authors
+        return bool(authors) and any((one.session, one.first) in authors for one in batch.session_batches)
 
     def _take_effects(
         self, index: int, term: int, batch: Batch, taken: effects.Effects, replies: list[list[Reply]]
@@ -664,7 +684,7 @@ class KvMachine:
         sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
         records = _NO_RECORDS
         if batch.scripts:
-            records = replay.Replay(batch.scripts, batch.script_delays_ms, self.local.tracked_scripts)
+            records = replay.Replay(batch.scripts, batch.script_delays_ms)
         changes.scripts = scripts = dry_run or records
         capacity = EntryCapacity(
             changes, self._entry_load if rules.defers_commands else None, dry_run.begin_command if dry_run else None
@@ -737,6 +757,8 @@ class KvMachine:
         )
         overwrites = self._overwrites
         filtered = overwrite_filter.members(changes.rows.items()) if overwrites.bits else ()
+        if many and self.local.keeps_accesses:
+            entry.accesses()  # too slow for the last slice
         yield ApplyPhase.WRITE
         self._commit(position, partial(self._write_entry, entry, write), changes.space)
         for each in tables:
@@ -755,8 +777,9 @@ class KvMachine:
             answers.drop_changed(entry.changes, self._plain_keys.space)
         write()
         self._note_written(entry.changes, entry.deleted_expired)
-        if self.local.keeps_last_rows:
-            self.local.last_rows, self.local.last_script_reads = entry.changes.rows, entry.scripts.read_keys
+        if self.local.keeps_accesses:
+            self.local.last_accesses = entry.accesses()
+            self.local.last_flushed = bool(entry.changes.cleared) and not entry.changes.swapped
         if answers is not None and self.has_overdue_rows(entry.clock_ms):
             answers.clear()
 
@@ -996,8 +1019,14 @@ def _apply_session_batch(
             capacity.switch_to(session_batch.session)
         done = set_runs.apply_run(new, kinds, changes)
         replies = [OK] * done
+        if (log := changes.access_log) is not None:
+            log.begin_batch(session_batch.session, session_batch.first, duplicates)
+            log.add_sets([command.key for command in cast("list[Set]", new[:done])], changes.rows)
         if done < len(new):
             replies += yield from _apply_commands(new[done:], changes, clients, capacity)
+            if log is not None:
+                changes.mark()
+                log.end_batch(duplicates + len(replies), changes.rows)
     deferred = len(new) - len(replies)
     if deferred:
         replies += [DEFERRED] * deferred
@@ -1054,7 +1083,7 @@ def _apply_commands(
     replies: list[Reply] = []
     budget, frozen, check_at_rows = changes.budget, not changes.rules.has_current_errors, 0
     observer, sharded = changes.observer, changes if type(changes) is ShardedChanges else None
-    short_read_bytes = 0
+    short_read_bytes, log = 0, changes.access_log
     for command in commands:
         if observer is not None and not observer.admits_command():
             break
@@ -1065,6 +1094,9 @@ def _apply_commands(
             if type(command) is not Set and type(command) is not ShortRead and not capacity.admits(command):
                 break
             check_at_rows = min(changes.next_slice_check, capacity.free_rows())
+        if log is not None and log.next_has_other_author():
+            changes.mark()
+            log.begin_access(changes.rows)
         try:
             if not (frozen or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:  # most are
                 replies.append(apply_one(command, changes) if sharded is None else sharded.run(apply_one, command))

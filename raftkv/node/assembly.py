@@ -325,7 +325,7 @@ class RouterAssembly:
             users=Users(access, self._issuer.write, self._budget, random_bytes),
             sharding=connections.sharding,
             tracking=Tracking(
-                self._replica, self._settings, connections.by_id, self._requests.reads, access.user, self._wake
+                self._replica, self._settings, connections.by_id, self._requests, access.user, self._wake
             ),
             shards=self._shards,
         )

@@ -139,7 +139,6 @@ class Connection:
         "lost_term",
         "muted",
         "name",
-        "on_writes_answered",
         "open_reads",
         "order",
         "output_full",
@@ -185,7 +184,6 @@ class Connection:
         self.muted = 0  # CLIENT REPLY: how many of the next replies to suppress; -1 for all
         self.subscribed = False
         self.tracks = False  # CLIENT TRACKING is on
-        self.on_writes_answered: Callable[[range, Index], None] | None = None  # gets their tickets and their entry
         self.transaction = transaction
 
         # Lifecycle.
@@ -434,13 +432,11 @@ class Connection:
             self.fast_request.reply, self.timed_out = replies[0], False
             self._fast_replies.append(self)
             return
-        self.logged_answered(ticket, replies, index)
+        self.logged_answered(ticket, replies)
 
-    def logged_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
+    def logged_answered(self, ticket: int, replies: list[Reply]) -> None:
         """Like `writes_answered`, but without a record for WAIT and read-your-writes. It also serves logged reads."""
         self.order.logged_answered(len(replies))
-        if self.on_writes_answered is not None:
-            self.on_writes_answered(range(ticket, ticket + len(replies)), index)
         if self.reply_window.in_flight:
             self.reply_window.answered(replies, last=not self.order.logged_out)
         self._fill(ticket, replies)

@@ -7,7 +7,8 @@ path also calls these hooks directly, most of them only while their feature is i
 
     feature   hook                              caller
     tracking  dispatched                        frontend/pipeline.py
-              delivering, outbox.push           frontend/front_end.py
+              delivering, resume                frontend/front_end.py
+              (WriteSession.on_batch)           replicated/session.py
               applied                           router.py
     pub/sub   execute, confirm                  frontend/local_dispatch.py
               resume                            frontend/front_end.py

@@ -578,7 +578,7 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     max_tracking_bytes: int = 128 << 20
     """The approximate memory budget for the keys that clients have cached (tracking/)."""
     invalidation_bytes: int = 4 << 20
-    """The most keys that are tracked or invalidated one by one at a time (tracking/outbox.py)."""
+    """The most keys that are tracked or invalidated in one slice (tracking/backlog.py)."""
     max_cache_staleness_ms: int = 5_000
     """How long a client's cache may be stale while this node is cut off or lags."""
     retry_ms: int = 10

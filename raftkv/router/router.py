@@ -103,9 +103,9 @@ class Router:
         `pushed` are the keys that gained elements or lost their stream; None means that all keys were deleted, or
         that the slot map has changed.
         """
+        if self.tracking.trackers:  # first, so that a read which has a reply is known to precede the entry
+            self.tracking.applied(changes_all=pushed is None)
         self.requests.applied(index, results, now_ms)
-        if self.tracking.trackers:
-            self.tracking.applied(index, results, changes_all=pushed is None)
         if self.front_end.gate.waiting:
             self.front_end.gate.wake()
         if pushed != ():

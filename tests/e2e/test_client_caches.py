@@ -67,10 +67,15 @@ def caching_client(request, tmp_path):
         if not shutil.which("node") or run_program(["node", "-e", "require.resolve('redis')"], check=False).returncode:
             pytest.skip("the npm package redis is not in NODE_PATH")
         return lambda node: other_language("node", PROGRAMS / "caching_client.js", address_of(node))
+    program = build_with_rueidis("caching_client", tmp_path)
+    return lambda node: other_language(program, address_of(node))
+
+
+def build_with_rueidis(name, directory):
     if not (shutil.which("go") and (module := os.environ.get("RUEIDIS_DIR"))):
         pytest.skip("Go is not installed, or RUEIDIS_DIR is not set")
-    subprocess.run(["go", "build", "-o", tmp_path / "client", PROGRAMS / "caching_client.go"], cwd=module, check=True)
-    return lambda node: other_language(tmp_path / "client", address_of(node))
+    subprocess.run(["go", "build", "-o", directory / name, PROGRAMS / f"{name}.go"], cwd=module, check=True)
+    return directory / name
 
 
 def wait_until_cached(get, node, value):
@@ -104,6 +109,14 @@ def test_a_cache_follows_writes_through_a_partition_and_a_failover(caching_clien
             wait_until_cached(get, own, "after the failover")
             cluster.restart(leader)
             wait_until_cached(get_at_leader, leader, "after the failover")
+
+
+@pytest.mark.exhaustive
+def test_64_holders_of_rueidislock_keep_their_locks(tmp_path):
+    program = build_with_rueidis("lock_holders", tmp_path)
+    with Cluster(1, emulate_redis="7.4") as cluster:
+        lost = run_program([program, address_of(cluster.leader), "64", "12"]).stdout
+        assert int(lost) == 0
 
 
 def test_a_node_with_the_setting_serves_a_cache_and_reports_one_version():

@@ -2,13 +2,15 @@
 
 from functools import partial
 
-from raftkv.kv.scripts import replay
+from raftkv.kv import access_log, state_machine
+from raftkv.kv.access_log import AccessLog
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.front_end import FrontEnd
 from raftkv.router.replicated.read_execution import ReadExecutor
-from raftkv.router.tracking import feature
+from raftkv.router.tracking import feature, reads
+from raftkv.router.tracking.backlog import Backlog
 from raftkv.router.tracking.feature import Tracking
-from raftkv.router.tracking.outbox import Outbox
+from raftkv.router.tracking.reads import PendingReads
 from raftkv.router.tracking.tables import KeyTable, PrefixTable
 from raftkv.router.tracking.tracker import Tracker
 from raftkv.router.tracking.watchdog import Watchdog
@@ -30,15 +32,20 @@ def _simulated(rule, swarm=PARTITIONED):
 @_simulated("cache-invalidation")
 def deleted_keys_stay_in_client_caches(patch):
     """Only the rows that an entry writes invalidate, and not those that it deletes or expires."""
-    changed_keys = feature.changed_keys
-    patch.setattr(feature, "changed_keys", lambda rows: changed_keys({name: row for name, row in rows.items() if row}))
+    of_rows = access_log.unattributed
+    patch.setattr(state_machine, "unattributed", lambda rows: of_rows({name: row for name, row in rows.items() if row}))
 
 
 @_simulated("cache-invalidation")
 def the_reads_of_a_transaction_are_not_tracked(patch):
     """EXEC counts as a write."""
     keys = Tracker.cacheable_keys
-    patch.setattr(Tracker, "cacheable_keys", lambda self, request: keys(self, request) * (request[0] != b"EXEC"))
+
+    def without_exec(self, request):
+        found = keys(self, request)
+        return None if request[0] == b"EXEC" else found
+
+    patch.setattr(Tracker, "cacheable_keys", without_exec)
 
 
 @_simulated("cache-invalidation")
@@ -54,16 +61,17 @@ def a_flush_leaves_client_caches_alone(patch):
     patch.setattr(Tracking, "applied", lambda *arguments, changes_all: applied(*arguments, changes_all=False))
 
 
-@_checked("cache-invalidation", checks.test_noloop_is_silent_only_for_the_sole_writer_of_an_entry, "")
+@_checked("cache-invalidation", checks.test_noloop_is_silent_only_for_the_sole_writer_of_a_key, "", "APPEND {} 1")
 def noloop_hides_the_writes_of_others(patch):
-    """A client with one write in an entry counts as the author of all."""
-    patch.setattr(Tracking, "_sole_writer", lambda self, answered, results: answered[0][0] if answered else None)
+    """The last writer of a key in an entry counts as its only one."""
+    patch.setattr(reads, "_merged", lambda first, second: first | second)
 
 
 @_checked("cache-invalidation", checks.test_noloop_hears_of_what_expires_in_its_own_entry, ["SET e 1 PX 5"])
 def noloop_hides_expiry(patch):
-    """What expires in a client's entry counts as its own write."""
-    patch.setattr(feature, "expired_keys", lambda rows, clock_ms: set())
+    """The access log omits what precedes the commands."""
+    begin = AccessLog.begin_batch
+    patch.setattr(AccessLog, "begin_batch", lambda self, *batch: (self.accesses.clear(), begin(self, *batch)))
 
 
 @_checked("cache-invalidation", checks.test_a_read_is_tracked_although_its_caching_was_refused_for_overload)
@@ -74,14 +82,20 @@ def a_refused_caching_is_forgotten(patch):
 
 @_checked("cache-order", checks.test_a_short_read_between_writes_is_logged_and_invalidated_after_its_reply)
 def a_reply_is_tracked_only_from_its_delivery(patch):
-    """A change between a read and its delivery goes unnoticed."""
-    patch.setattr(Tracking, "_may_have_run", lambda self, read: False)
+    """A later change in the entry of a read goes unnoticed."""
+    patch.setattr(PendingReads, "_executed", lambda self, read, access, later: None)
+
+
+@_checked("cache-order", checks.test_a_key_that_changes_while_a_large_read_enters_the_table_is_invalidated)
+def a_large_read_is_followed_only_until_its_delivery(patch):
+    """A change of a key that is not in the table yet goes unnoticed."""
+    patch.setattr(PendingReads, "has_run", lambda self, read: read.ticket in read.tracker.reads)
 
 
 @_checked("cache-order", checks.test_an_invalidation_follows_the_reply_of_a_background_read)
 def a_background_read_counts_as_current(patch):
     """A read without a reply is expected to see every entry so far."""
-    patch.setattr(ReadExecutor, "uses_views", False)
+    patch.setattr(ReadExecutor, "uses_view", lambda self, connection, ticket: False)
 
 
 @_checked("cache-order", checks.test_an_invalidation_follows_a_reply_that_was_ready_but_not_delivered)
@@ -93,7 +107,11 @@ def an_undelivered_reply_counts_as_current(patch):
 @_checked("cache-order", checks.test_invalidations_leave_before_the_reply_to_the_write)
 def the_writer_is_answered_before_the_invalidation(patch):
     """A pool can then read its old value from the cache of another connection."""
-    patch.setattr(FrontEnd, "_deliver_invalidations", lambda self, now_ms: self._tracking.outbox.push())
+
+    def only_queue(self, now_ms):
+        self._tracking.outbox.push(list(self._tracking.outbox.messages))
+
+    patch.setattr(FrontEnd, "_deliver_invalidations", only_queue)
 
 
 @_simulated("cache-missed-changes")
@@ -123,7 +141,7 @@ def expired_keys_stay_cached_until_they_are_deleted(patch):
 @_checked("cache-bounds", checks.test_the_table_evicts_by_invalidating)
 def tracked_keys_are_evicted_silently(patch):
     """Their clients never hear of them again."""
-    patch.setattr(Tracking, "_evict", lambda self: list(self.keys.evict()))
+    patch.setattr(Tracking, "_evict", lambda self: list(self.keys.evict()) and {})
 
 
 @_checked("cache-bounds", checks.test_the_table_evicts_by_invalidating)
@@ -132,10 +150,22 @@ def the_tracking_table_grows_without_bound(patch):
     patch.setattr(KeyTable, "evict", lambda self: ())
 
 
-@_checked("cache-bounds", checks.test_too_many_changes_invalidate_everything, 15)
+@_checked("cache-bounds", checks.test_many_changes_are_named_in_slices_which_a_small_change_overtakes, "BCAST")
 def a_broadcast_has_no_budget(patch):
     """Every key goes to every client in one loop iteration."""
-    patch.setattr(Outbox, "is_full", False)
+    patch.setattr(Backlog, "run", lambda self, steps, keys: list(steps))
+
+
+@_checked("cache-bounds", checks.test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null)
+def a_backlog_is_dropped_silently(patch):
+    """The keys that it had not named stay cached."""
+    patch.setattr(Tracking, "_drop_backlog", lambda self: self.backlog.clear())
+
+
+@_checked("cache-missed-changes", checks.test_after_unknown_changes_the_tracked_keys_are_named_too_in_slices, "swap")
+def unknown_changes_name_no_keys(patch):
+    """A library that ignores the null invalidation stays stale."""
+    patch.setattr(Tracking, "_invalidate_all", Tracking._flush)
 
 
 @_checked("cache-permissions", checks.test_broadcasts_name_only_the_keys_that_the_user_may_read)
@@ -147,7 +177,7 @@ def broadcasts_ignore_key_permissions(patch):
 @_checked("cache-invalidation", scripts.test_an_undeclared_key_is_tracked, [scripts.READ_K])
 def only_the_declared_keys_of_a_script_are_tracked(patch):
     """The calls of a script are ignored."""
-    patch.setattr(replay, "keys_read_by", lambda calls: {})
+    patch.setattr(access_log, "keys_read_by", lambda read: ())
 
 
 @_checked("cache-invalidation", scripts.test_a_script_that_a_snapshot_skipped_empties_the_cache_after_its_reply)

@@ -11,6 +11,11 @@ def changed(*keys):
     return "invalidate", [key.encode() for key in keys]
 
 
+def names_in(pushes):
+    """Return the sorted keys of `pushes`, none of which may be the null invalidation."""
+    return sorted(key.decode() for _, keys in pushes for key in keys)
+
+
 def script(body, *keys):
     return [b"EVAL", body.encode(), b"%d" % len(keys), *(key.encode() for key in keys)]
 
@@ -40,6 +45,14 @@ class Caching(RouterHarness):
                 command, done = self.replica.slow.pop()
                 done(self.replica.machine.view().read(command))
                 self.flush()
+
+    def drain(self):
+        """Return what connection 1 receives in each loop iteration, until no slice is left."""
+        slices = []
+        while self.router.tracking.backlog.jobs:
+            self.flush()
+            slices.append(self.take())
+        return slices
 
     def run(self, *lines, connection=1):
         self.do(*lines, connection=connection)

@@ -23,7 +23,6 @@ redis.register_function{function_name='f', flags={'no-writes'}, callback=functio
 def test_an_undeclared_key_is_tracked(requests):
     node = Caching()
     node.run(*requests)
-    assert not node.replica.machine.local.tracked_scripts
     assert node.write("SET other 1") == []
     assert node.write("SET k new") == [changed("k")]
 
@@ -50,9 +49,34 @@ def test_the_scripts_of_other_clients_reveal_no_keys():
     assert node.write("MSET secret 1 k2 1 k 1") == [changed("k")]
 
 
-def test_a_script_that_reads_too_many_keys_empties_the_cache_after_its_reply():
+def test_a_script_that_reads_very_many_keys_is_tracked_in_slices():
     node = Caching(invalidation_bytes=2_000)
-    assert node.run(script("for i = 1, 100 do redis.call('get', i) end return 1")) == [1, ALL]
+    assert node.run(script("for i = 1, 100 do redis.call('get', i) end return 1")) == [1]
+    assert not any(node.drain())
+    assert node.write("SET 77 new") == [changed("77")]
+
+
+def test_scripts_with_equal_arguments_are_tracked_apart():
+    node = Caching()
+    node.ask(script("redis.call('get', 'j')"), connection=2)
+    node.run(READ_K)
+    assert node.write("MSET j 1 k 1") == [changed("k")]
+
+
+def test_a_script_that_reads_is_tracked_by_its_declared_keys_too():
+    node = Caching()
+    node.run(script("redis.call('get', 'j')", "k"))
+    assert node.write("SET k new") == [changed("k")]
+
+
+def test_noloop_holders_that_renew_in_one_entry_hear_only_of_other_writers():
+    renew = "redis.call('get', KEYS[1]) redis.call('set', KEYS[1], 1) return redis.call('exists', KEYS[1])"
+    node = Caching("OPTOUT NOLOOP")
+    node.run("HELLO 3", "CLIENT TRACKING ON OPTOUT NOLOOP", connection=3)
+    for _ in range(2):
+        node.ask(script(renew, "j"), connection=3)
+        assert node.run(script(renew, "k")) == node.take(3) == [1]
+    assert node.write("DEL k") == [changed("k")]
 
 
 def test_a_script_that_a_snapshot_skipped_empties_the_cache_after_its_reply():

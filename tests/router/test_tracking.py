@@ -1,10 +1,12 @@
 """CLIENT TRACKING on one router. Connection 1 caches, and connection 2 writes."""
 
+from itertools import chain
+
 import pytest
 
 from raftkv.kv.replies import OK, Failure
 from raftkv.router.tracking import commands
-from tests.router.caching_node import ALL, Caching, changed, script
+from tests.router.caching_node import ALL, Caching, changed, names_in, script
 from tests.router.harness import RouterHarness
 
 
@@ -20,11 +22,27 @@ def test_a_change_invalidates_a_cached_key_once(write):
     assert node.write("SET k again") == []
 
 
-@pytest.mark.parametrize("write", ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"])
-def test_a_change_of_a_database_invalidates_everything(write):
+@pytest.mark.parametrize("write", ["FLUSHALL", "FLUSHDB"])
+def test_a_flush_invalidates_everything_without_names(write):
     node = Caching()
     node.run("GET k")
     assert node.write(write) == [ALL]
+
+
+@pytest.mark.parametrize("cause", ["swap", "snapshot", "partition"])
+def test_after_unknown_changes_the_tracked_keys_are_named_too_in_slices(cause):
+    node = Caching(invalidation_bytes=1_000)
+    node.run("MGET a b c")
+    if cause == "swap":
+        node.do("SWAPDB 0 1", connection=2)
+        node.commit()
+    elif cause == "snapshot":
+        node.router.snapshot_installed(node.now_ms)
+    else:
+        node.pass_time(1)
+        node.pass_time(4_000)
+    slices = [pushes for pushes in (node.take(), *node.drain()) if pushes]
+    assert slices == [[ALL, changed("a")], [changed("b")], [changed("c")]]
 
 
 def test_a_name_stands_for_the_key_in_every_database():
@@ -160,12 +178,64 @@ def test_a_transaction_cannot_change_what_is_tracked(line):
     assert Caching("OPTIN").run("MULTI", line, "GET k", "EXEC")[-1].code == "EXECABORT"
 
 
+@pytest.mark.parametrize("write", ["SET {} 1", "SET {} 1 EX 9", "APPEND {} 1"])
 @pytest.mark.parametrize("mode", ["", "BCAST PREFIX k"])
-def test_noloop_is_silent_only_for_the_sole_writer_of_an_entry(mode):
+def test_noloop_is_silent_only_for_the_sole_writer_of_a_key(mode, write):
     node = Caching(f"NOLOOP {mode}")
-    assert node.run("GET k", "SET k own") == [b"old", OK]
-    node.ask("SET k own")
-    assert node.write("SET k other") == [OK, changed("k")]
+    node.run("MGET k k2")
+    own = [write.format("k")] * 3
+    node.ask(*own)
+    assert node.write(write.format("k2"))[3:] == [changed("k2")]
+    node.ask(*own)
+    assert node.write(write.format("k"))[3:] == [changed("k")]
+    node.run("GET k")
+    node.ask(write.format("k"), connection=2)
+    assert node.run(*own)[3:] == [changed("k")]
+
+
+@pytest.mark.parametrize("level", ["leader", "all"])
+def test_noloop_holds_at_every_ack_level(level):
+    node = Caching("NOLOOP")
+    node.run(f"RAFTKV.ACK {level}", "GET k")
+    node.do("SET k own")
+    node.appended()
+    assert node.write("SET j 1") == [OK]
+
+
+def test_a_transaction_that_is_undone_invalidates_nothing(monkeypatch):
+    monkeypatch.setattr("raftkv.kv.commands.transactions.MAX_REPLY_BYTES", 100)
+    node = Caching("NOLOOP")
+    node.run("GET k")
+    node.ask("SET k " + "x" * 200)
+    assert node.write("MULTI", "GETSET k other", "EXEC") == [OK]
+    assert node.take(2)[-1].code == "ERR"
+
+
+@pytest.mark.parametrize("name", LOGGED_READS)
+def test_a_change_before_a_read_in_the_same_entry_invalidates_nothing(name):
+    node = Caching()
+    node.ask("SET k new", connection=2)
+    assert changed("k") not in node.run(*LOGGED_READS[name])
+    assert node.write("SET k newer") == [changed("k")]
+
+
+@pytest.mark.parametrize("form", ["{}", "MULTI,{},EXEC"])
+@pytest.mark.parametrize(
+    ("lines", "at_once", "later"),
+    [("SET k 1,GET k", 0, 1), ("GET k,SET k 1", 1, 0), ("SET k 1,GET k,SET k 2,GET k", 1, 1)],
+)
+def test_the_order_of_a_clients_reads_and_writes_decides(form, lines, at_once, later):
+    node = Caching()
+    assert node.run(*form.format(lines).split(",")).count(changed("k")) == at_once
+    assert node.write("SET k new").count(changed("k")) == later
+
+
+@pytest.mark.parametrize("mode", ["", "BCAST"])
+def test_one_invalidation_covers_all_replies_before_it(mode):
+    node = Caching(mode)
+    node.run("GET k")
+    node.ask("MULTI", "GET k", "EXEC")
+    assert node.write("SET k new")[2:] == [[b"old"], changed("k")]
 
 
 @pytest.mark.parametrize("expiring", [["SET e 1 PX 5"], ["HSET e f 1 g 1", "HPEXPIRE e 5 FIELDS 1 f"]])
@@ -239,7 +309,7 @@ def test_a_backlog_of_expired_keys_invalidates_everything():
     node.pass_time(1_500)
     node.commit(1)
     node.pass_time(100)
-    assert node.take() == [ALL]
+    assert node.take() == [ALL, changed("k")]
 
 
 def test_the_table_evicts_by_invalidating():
@@ -250,14 +320,69 @@ def test_the_table_evicts_by_invalidating():
     assert b"tracking_total_keys:2\r" in node.run("INFO stats")[0].text
 
 
-@pytest.mark.parametrize("count", [15, 40], ids=["keys", "rows"])
-def test_too_many_changes_invalidate_everything(count):
-    node = Caching("BCAST", invalidation_bytes=1_000)
-    assert node.write("MSET" + "".join(f" k{number} 1" for number in range(count))) == [ALL]
+MANY = sorted(f"k{number}" for number in range(3_100))
+READ_MANY = "EXISTS " + " ".join(MANY)
+WRITE_MANY = "MSET " + " 1 ".join(MANY) + " 1"
 
 
-def test_a_read_of_too_many_keys_invalidates_everything():
-    assert Caching(invalidation_bytes=250).run("EXISTS a b c") == [0, ALL]
+def test_an_unrelated_large_write_invalidates_nothing():
+    node = Caching(invalidation_bytes=1_000)
+    node.run("GET k")
+    assert node.write(WRITE_MANY) == []
+    assert node.write("SET k new") == [changed("k")]
+
+
+@pytest.mark.parametrize("mode", ["", "BCAST"])
+def test_many_changes_are_named_in_slices_which_a_small_change_overtakes(mode):
+    node = Caching(mode, invalidation_bytes=50_000)
+    assert node.run("GET k") + node.run(READ_MANY) == [b"old", 0]
+    assert not any(node.drain())
+    first, second = node.write(WRITE_MANY), node.write("SET k new")
+    assert len(names_in(first)) < len(MANY)
+    assert changed("k") in second
+    assert names_in(chain(first, second, *node.drain())) == ["k", *MANY]
+
+
+def test_a_key_that_changes_while_a_large_read_enters_the_table_is_invalidated():
+    node = Caching(invalidation_bytes=1_000)
+    node.run(READ_MANY)
+    assert names_in(chain(node.write(f"SET {MANY[-1]} 1"), *node.drain())) == MANY[-1:]
+
+
+@pytest.mark.parametrize("mode", ["", "BCAST"])
+def test_slices_end_for_a_client_that_stops_tracking(mode):
+    node = Caching(mode, invalidation_bytes=1_000)
+    node.run("CLIENT TRACKING ON", connection=3)
+    node.run(READ_MANY)
+    node.write(WRITE_MANY)
+    node.run("CLIENT TRACKING OFF")
+    assert not any(node.drain())
+    assert not node.router.tracking.keys.items
+
+
+def test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null():
+    node = Caching("BCAST", invalidation_bytes=1_000, max_tracking_bytes=100_000)
+    assert node.write(WRITE_MANY)[-1] == ALL
+    assert not node.router.tracking.backlog.size_bytes
+
+
+def test_a_backlog_that_takes_too_long_is_replaced_by_the_null():
+    node = Caching(invalidation_bytes=1_000)
+    node.run(READ_MANY)
+    node.drain()
+    node.write(WRITE_MANY)
+    for _ in range(9):
+        assert ALL not in node.take()
+        node.pass_time(500)
+        node.confirm()
+    assert ALL in node.take()
+
+
+def test_authors_are_kept_only_for_recent_batches():
+    node = Caching("NOLOOP")
+    for _ in range(3):
+        node.run("SET k own")
+    assert len(node.replica.machine.local.authors) == 1
 
 
 @pytest.mark.parametrize("mode", ["", "BCAST"])
@@ -271,8 +396,8 @@ def test_nothing_is_left_after_the_last_tracking_client(mode, end):
     tracking = node.router.tracking
     assert not (tracking.keys.size_bytes)
     assert not (tracking.prefixes.items)
-    assert not (tracking._undelivered.by_key)
-    assert not (node.replica.machine.local.last_rows)
+    assert not (tracking._pending.by_key)
+    assert not (node.replica.machine.local.last_accesses)
     assert not (node.replica.contexts)
 
 
@@ -286,6 +411,6 @@ def test_prefixes_are_limited(monkeypatch):
 def test_without_the_setting_tracking_is_refused_and_reported_once():
     node, reported = RouterHarness(), []
     node.router.tracking.on_first_refusal = reported.append
-    refusal = Failure("ERR", "client-side caching (CLIENT TRACKING) is not supported")
+    refusal = Failure("ERR", "client-side caching (CLIENT TRACKING) is not supported without the setting emulate_redis")
     assert node.do("CLIENT TRACKING ON", "CLIENT TRACKING ON BCAST", "CONFIG GET tracking*") == [refusal, refusal, {}]
     assert reported == ["127.0.0.1:50001"]

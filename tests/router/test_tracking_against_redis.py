@@ -5,10 +5,10 @@ import random
 import pytest
 
 from raftkv.codec.resp import encode_replies
+from raftkv.kv.access_log import keys_read_by
 from raftkv.kv.command import Kind, Trait
 from raftkv.kv.commands.table import SPECS, find_spec, keys_of, parse_request
 from raftkv.kv.replies import CommandError, Failure
-from raftkv.kv.scripts.read_keys import keys_read_by
 from tests.conformance.grammar import Grammar, arguments_of
 from tests.conformance.initial_keys import FURNITURE
 from tests.router.caching_node import ALL, Caching
@@ -88,6 +88,6 @@ def test_the_keys_of_a_recorded_read_are_those_of_its_request(server):
             and read.kind is Kind.READ
             and not (spec.subcommands or spec.find_keys)
         ):
-            assert set(keys_read_by([read])) == set(keys_of(spec, request)), request
+            assert set(keys_read_by(read)) == set(keys_of(spec, request)), request
             compared.add(spec.name)
     assert len(compared) > 60

@@ -7,7 +7,6 @@ The leader runs an entry's scripts in a dry run, and records what each did in th
     interpreter    the interface of the Lua interpreter, which only a leader uses
     replay         applies a script from its record, and detects a record that does not fit the state
     effects        spares replicas the replay, by giving them the rows that the dry run changed
-    read_keys      the keys that a replayed script has read, for the clients that cache its result
     dry_run        makes the records and the effects
     loading        its part for FUNCTION LOAD and RESTORE
     requests       rewrites the scripts inside a request: for their user, or for a version 1 cluster

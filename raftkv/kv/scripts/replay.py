@@ -15,8 +15,6 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from itertools import chain
 from typing import Final, NoReturn
 
 import msgspec
@@ -33,7 +31,6 @@ from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, Mode, StaleDryRun, dec
 from raftkv.kv.execute import Misrouted, apply_one
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, decode_replies, encode_one_reply
-from raftkv.kv.scripts.read_keys import ScriptSignature, keys_read_by, signature_of
 
 _MAX_INLINE_BYTES: Final = 4 << 10
 """An entry with more bytes of calls is applied in a worker thread from the start. This affects scheduling only."""
@@ -99,8 +96,6 @@ class Scripts:
     def __init__(self) -> None:
         self.messages: list[ScriptMessage] = []
         """What the scripts have published, in order."""
-        self.read_keys: dict[ScriptSignature, dict[bytes, None]] = {}
-        """What the tracked scripts have read."""
 
     def execute(self, script: Eval, changes: Changes) -> Reply:
         """Apply `script`, and return its reply.
@@ -158,18 +153,12 @@ class Scripts:
 class Replay(Scripts):
     """Executes scripts from the `records` in their entry.
 
-    `delays_ms` is its `Batch.script_delays_ms`. The `tracked` scripts are noted in `read_keys`.
+    `delays_ms` is its `Batch.script_delays_ms`.
     """
 
-    def __init__(
-        self,
-        records: list[ScriptRecord],
-        delays_ms: dict[int, int] | None = None,
-        tracked: Collection[ScriptSignature] = (),
-    ) -> None:
+    def __init__(self, records: list[ScriptRecord], delays_ms: dict[int, int] | None = None) -> None:
         super().__init__()
         self._records = iter(records)
-        self._tracked = tracked
         self._taken = 0
         self._delays_ms = delays_ms or {}
 
@@ -184,8 +173,7 @@ class Replay(Scripts):
         self._taken += 1
         calls = CallHash(script, changes)
         try:
-            made = families.decode_members(record.calls, changes.version)
-            for call in made:
+            for call in families.decode_members(record.calls, changes.version):
                 calls.apply(call)
             [result] = decode_replies(record.result)
         except CommandError:
@@ -195,6 +183,4 @@ class Replay(Scripts):
             self._defer(changes)
         if calls.digest() != record.digest:
             self._defer(changes)
-        if self._tracked and (signature := signature_of(chain(script.keys, script.arguments))) in self._tracked:
-            self.read_keys.setdefault(signature, {}).update(keys_read_by(made))
         return record, result

@@ -208,7 +208,7 @@ class FrontEnd:
         dirty, budget, fast_path = self.connections.dirty, self._budget, self.fast_path
         if self._pubsub.backlog.steps or self._pubsub.backlog.parts or self._pubsub.held.frames:
             self._pubsub.resume()
-        if self._tracking.outbox.messages:
+        if self._tracking.outbox.messages or self._tracking.backlog.jobs:
             self._deliver_invalidations(now_ms)
         if not (dirty or self.overload.commands) and self._at_rest:
             return
@@ -247,7 +247,7 @@ class FrontEnd:
 
     def _deliver_invalidations(self, now_ms: int) -> None:
         """Deliver invalidations before other connections' replies, since a pool writes and caches on different ones."""
-        for connection in self._tracking.outbox.push():
+        for connection in self._tracking.resume():
             if not connection.closed:
                 self._deliver(connection, now_ms)
 

@@ -44,7 +44,7 @@ class LoggedReads(ConnectionProxy):
     def writes_answered(self, ticket: int, replies: list[Reply], index: Index) -> None:
         """Pass the replies on, with a definite error in place of UNCERTAIN."""
         definite = [UNANSWERED if type(reply) is Failure and reply.code == "UNCERTAIN" else reply for reply in replies]
-        self.client.logged_answered(ticket, definite, index)
+        self.client.logged_answered(ticket, definite)
 
     def withdraw(self, run: WriteRun) -> ReadRun:
         """Turn the reads of `run` into ordinary ones."""

@@ -61,7 +61,8 @@ class ReadExecutor:
         self._awaiting_expiry_at: Index = 0
         self._slow_queue: deque[tuple[ReadRun, Command]] = deque()
         """The slow reads that have not been started."""
-        self._slow_running = 0
+        self._slow_running: list[tuple[Client, int]] = []
+        """The connection and ticket of each slow read that has been started."""
         self._carried_over = 0
         """How many runs at the front of `_ready` are left over from the last loop iteration."""
         self._budget_bytes = READ_BYTES_PER_ITERATION
@@ -71,10 +72,9 @@ class ReadExecutor:
         self._shared: dict[tuple[Index, Command], tuple[Reply, int]] = {}
         """The reply and the bytes read for each read of any age in this loop iteration, by applied index and read."""
 
-    @property
-    def uses_views(self) -> bool:
-        """Whether a read is running on a view, which later entries do not change."""
-        return self._slow_running > 0
+    def uses_view(self, connection: Client, ticket: int) -> bool:
+        """Return whether that read is running on a view, which later entries do not change."""
+        return (connection, ticket) in self._slow_running
 
     def all_ready(self) -> Iterator[ReadRun]:
         """Yield the runs that wait only for their client or for their share of the loop."""
@@ -253,28 +253,29 @@ class ReadExecutor:
 
     def _execute_slow(self, reads: ReadRun, command: Command) -> None:
         reads.in_background = True
-        if self._slow_queue or self._slow_running >= BACKGROUND_READS:
+        if self._slow_queue or len(self._slow_running) >= BACKGROUND_READS:
             self._slow_queue.append((reads, command))
         else:
             self._start_slow(reads, command)
 
     def _start_slow_reads(self) -> None:
         """Start queued slow reads in arrival order, as far as the limit allows."""
-        while self._slow_queue and self._slow_running < BACKGROUND_READS:
+        while self._slow_queue and len(self._slow_running) < BACKGROUND_READS:
             reads, command = self._slow_queue.popleft()
             if not reads.finished:
                 self._start_slow(reads, command)
 
     def _start_slow(self, reads: ReadRun, command: Command) -> None:
         index = self._replica.applied_index
+        running = reads.connection, reads.ticket
 
         def done(reply: Reply) -> None:
-            self._slow_running -= 1
+            self._slow_running.remove(running)
             reads.in_background = False
             self._answer_early(reads, [reply], index)
             self._wake()
 
-        self._slow_running += 1
+        self._slow_running.append(running)
         self._replica.read_in_background(command, done)
 
     def holds_expired(self, clock_ms: int) -> bool:

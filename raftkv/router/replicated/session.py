@@ -204,6 +204,8 @@ class WriteSession:
     ) -> None:
         self._settings = settings
         self._new_session = new_session
+        self.on_batch: Callable[[SessionBatch, list[WriteRun]], None] | None = None
+        """Called with each new batch and its runs, before it is sent."""
         self._machine_version = machine_version
         self._always_fits = min(settings.max_entry_bytes, *(each.max_entry_bytes for each in REQUEST_RULES.values()))
         """Every release accepts a session batch of this size. Only a single command may exceed it."""
@@ -501,6 +503,8 @@ class WriteSession:
         self._next_sequence = first + count
         runs = self._take_runs(count)
         self._last_runs = len(runs)
+        if self.on_batch is not None:
+            self.on_batch(session_batch, runs)
         return PendingBatch(session_batch, runs, commands, sizes, size)
 
     def _batch_extent(self) -> tuple[int, int]:

@@ -46,11 +46,11 @@ class TrackingCommands:
 
     def redirect_of(self, connection: Connection) -> int:
         """Return the id to which the connection redirects; 0 if it does not, and -1 if it does not track."""
-        return self._trackers[connection].redirect if connection.tracks else -1
+        return self._trackers[connection.id].redirect if connection.tracks else -1
 
     def flags_of(self, connection: Connection) -> str:
         """Return the connection's tracking flags for CLIENT LIST."""
-        tracker = self._trackers.get(connection)
+        tracker = self._trackers.get(connection.id)
         return "" if tracker is None else "t" + "R" * tracker.is_broken + "B" * (tracker.mode is TrackingMode.BCAST)
 
     def _refuse(self, connection: Connection, args: Sequence[bytes]) -> Reply:
@@ -59,7 +59,7 @@ class TrackingCommands:
         if not self._has_refused:
             self._has_refused = True
             self._tracking.on_first_refusal(connection.address)
-        return fail("client-side caching (CLIENT TRACKING) is not supported")
+        return fail("client-side caching (CLIENT TRACKING) is not supported without the setting emulate_redis")
 
     def _switch(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         """CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"""
@@ -67,7 +67,7 @@ class TrackingCommands:
         if not _is_on(args[0]):
             self._tracking.stop(connection)
             return OK
-        known = self._trackers.get(connection)
+        known = self._trackers.get(connection.id)
         mode = _mode_of(options, known)
         self._check_prefixes(() if known is None else known.prefixes, options.prefixes)
         tracker = known or self._tracking.start(connection)
@@ -112,7 +112,7 @@ class TrackingCommands:
                 )
 
     def _caching(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        tracker, mode = self._trackers.get(connection), _CACHING.get(args[0].lower())
+        tracker, mode = self._trackers.get(connection.id), _CACHING.get(args[0].lower())
         if tracker is None:
             fail(
                 "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
@@ -126,7 +126,7 @@ class TrackingCommands:
         return OK
 
     def _info(self, connection: Connection, args: Sequence[bytes]) -> Reply:
-        tracker = self._trackers.get(connection)
+        tracker = self._trackers.get(connection.id)
         if tracker is None:
             return {b"flags": SetReply([b"off"]), b"redirect": -1, b"prefixes": []}
         flags = {

@@ -9,37 +9,37 @@ Invariants:
 - A delivered reply is followed by an invalidation once this node has applied a change of its key.
 - If the key may have changed between the read and the delivery, an invalidation follows the reply. One that only
   preceded it would leave that reply in the cache for ever.
-- When the changed keys are unknown or too many, all keys are invalidated. An unnecessary invalidation is harmless.
+- Programs act on each invalidation, so a client gets only those that Redis would send. docs/reference/redis.md lists the
+  exceptions. When the changes are unknown, it gets the null invalidation and the names of its tracked keys.
 - A node without a tracking client does none of this work.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
+from raftkv.kv.access_log import ANYONE, Writers
 from raftkv.kv.acl.check import may_read_key
 from raftkv.kv.acl.users import User
-from raftkv.kv.changed_keys import changed_keys, expired_keys
-from raftkv.kv.sessions import SessionBatchReplies
-from raftkv.kv.store import Writes
-from raftkv.raft.types import Index
+from raftkv.kv.batch import SessionBatch
 from raftkv.router.connection import Connection
 from raftkv.router.feature import Feature
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings
 from raftkv.router.overload.control import REFUSED
-from raftkv.router.replicated.reads import ReadScheduler
-from raftkv.router.tracking.outbox import Outbox, cost_of
-from raftkv.router.tracking.tables import KeyTable, PrefixTable, UndeliveredReads
-from raftkv.router.tracking.tracker import TrackedRead, Tracker, TrackingMode, is_script
+from raftkv.router.replicated.requests import ReplicatedRequests
+from raftkv.router.tracking.backlog import KEY_BYTES, Backlog, Steps, cost_of
+from raftkv.router.tracking.outbox import Outbox
+from raftkv.router.tracking.reads import PendingReads
+from raftkv.router.tracking.tables import KeyTable, PrefixTable
+from raftkv.router.tracking.tracker import TrackedRead, Tracker, TrackingMode
 from raftkv.router.tracking.watchdog import Watchdog
+from raftkv.router.write_run import WriteRun
 
-_ROW_BYTES: Final = 40
-"""What examining one row of an entry counts towards `RouterSettings.invalidation_bytes`."""
-
-_Answered = list[tuple[Tracker, range]]
-"""The tickets of tracking connections that one entry has answered."""
+_KEYS_PER_STEP: Final = 1024
+_MATCH_BYTES: Final = 8
+"""What comparing a key with the prefixes counts towards a slice."""
 
 
 class Tracking(Feature):
@@ -49,7 +49,7 @@ class Tracking(Feature):
         replica: has the state machine.
         settings: the limits.
         connections: all connections, by id.
-        reads: executes the reads that do not enter the log.
+        requests: executes the reads and writes.
         find_user: returns the user of a name.
         wake: asks for a flush soon.
     """
@@ -61,50 +61,52 @@ class Tracking(Feature):
         replica: ReplicaInterface,
         settings: RouterSettings,
         connections: Mapping[int, Connection],
-        reads: ReadScheduler,
+        requests: ReplicatedRequests,
         find_user: Callable[[bytes], User | None],
         wake: Callable[[], None],
     ) -> None:
         self._replica = replica
-        self._budget_bytes = settings.invalidation_bytes
-        self._reads = reads
+        self._max_backlog_bytes = settings.max_tracking_bytes
+        self._writes = requests.writes
         self._find_user = find_user
         self._wake = wake
         self.is_enabled = settings.emulates_redis
         self.on_first_refusal: Callable[[str], None] = lambda address: None
         """Called with the first client that asks for tracking although it is not enabled."""
-        self.trackers: dict[Connection, Tracker] = {}
+        self.trackers: dict[int, Tracker] = {}
+        """By connection id."""
         self.keys = KeyTable(settings.max_tracking_bytes)
         self.prefixes = PrefixTable()
-        self.outbox = Outbox(connections, settings.invalidation_bytes)
-        self._undelivered = UndeliveredReads()
-        self._watchdog = Watchdog(replica, reads, settings.max_cache_staleness_ms)
-        self._answered: dict[Index, _Answered] = {}
+        self.outbox = Outbox(connections)
+        self.backlog = Backlog(settings.invalidation_bytes)
+        self._pending = PendingReads(self.trackers, requests.reads.executor, settings.invalidation_bytes)
+        self._watchdog = Watchdog(replica, requests.reads, settings.max_cache_staleness_ms)
 
     # Connections.
 
     def start(self, connection: Connection) -> Tracker:
         """Turn tracking on for `connection`."""
-        tracker = self.trackers[connection] = Tracker(connection)
+        tracker = self.trackers[connection.id] = Tracker(connection)
         connection.tracks = True
-        connection.on_writes_answered = partial(self._writes_answered, tracker)
-        self._replica.machine.local.keeps_last_rows = True
-        self._replica.machine.local.tracked_scripts = self._undelivered.by_script
+        self._replica.machine.local.keeps_accesses = True
+        self._writes.on_batch = self._note_authors
         return tracker
 
     def stop(self, connection: Connection) -> None:
         """Turn tracking off for `connection`, if it is on."""
-        tracker = self.trackers.pop(connection, None)
+        tracker = self.trackers.pop(connection.id, None)
         if tracker is None:
             return
-        connection.tracks, connection.on_writes_answered = False, None
+        connection.tracks = False
         self.keys.forget(tracker)
         self.prefixes.forget(tracker)
         self.outbox.messages.pop(tracker, None)
-        for read in list(tracker.reads.values()):
-            self._undelivered.remove(read)
+        self._pending.forget(tracker)
         if not self.trackers:
-            self._replica.machine.local.keeps_last_rows = False
+            local = self._replica.machine.local
+            local.keeps_accesses, local.authors = False, {}
+            self._writes.on_batch = None
+            self.backlog.clear()
             self._watchdog.pause()
 
     def connection_closed(self, connection: Connection) -> None:
@@ -114,164 +116,173 @@ class Tracking(Feature):
         """Set `tracking-table-max-keys`."""
         self.keys.max_keys = max_keys
         self._evict()
-        self.outbox.push()
+        self.outbox.push(list(self.outbox.messages))
 
     # Requests.
 
     def dispatched(self, connection: Connection, requests: Sequence[Sequence[bytes]], *, admitted: bool) -> None:
         """Follow the latest `requests` of a tracking connection. Unless they were `admitted`, they read nothing."""
-        tracker = self.trackers[connection]
+        tracker = self.trackers[connection.id]
         for ticket, request in enumerate(requests, connection.next_ticket - len(requests)):
-            scripts = tracker.cacheable_scripts(request)
             keys = tracker.cacheable_keys(request)
             if tracker.mode is TrackingMode.OPTIN and (request is REFUSED or not admitted):
                 tracker.caching = True  # it may have been CLIENT CACHING, whose reply libraries ignore
-            if not ((keys or scripts) and admitted):
-                continue
-            if cost_of(keys) > self._budget_bytes:
-                self._undelivered.add(TrackedRead(tracker, ticket, [], is_script(request), outdates_all=True))
-            else:
-                distinct = [*dict.fromkeys(keys)]
-                self._undelivered.add(TrackedRead(tracker, ticket, distinct, is_script(request), scripts=scripts))
+            if keys is not None and admitted:
+                read = tracker.reads[ticket] = TrackedRead(tracker, ticket, keys.declared)
+                self._pending.add(read, keys.read)
+
+    def _note_authors(self, batch: SessionBatch, runs: list[WriteRun]) -> None:
+        """Give the state machine the authors of a new `batch`, and keep those of the batches that are in flight."""
+        local = self._replica.machine.local
+        authors = {
+            (session, first): known
+            for (session, first), known in local.authors.items()
+            if session == batch.session and batch.floor < first < batch.first
+        }
+        if new := self._pending.authors_of(runs):
+            authors[batch.session, batch.first] = new
+        local.authors = authors
 
     def delivering(self, connection: Connection) -> None:
         """Track the keys of the replies that `Connection.deliverable` has just returned, or invalidate them."""
-        tracker = self.trackers[connection]
-        for read in self._undelivered.take_delivered(tracker):
-            if read.outdates_all:
+        tracker = self.trackers[connection.id]
+        outdated: list[bytes] = []
+        for read in self._pending.take_delivered(tracker):
+            if read.has_unknown_keys:
                 self.outbox.add_all(tracker)
-                continue
-            for key in read.keys:
-                if key in read.outdated:
-                    self.outbox.add(tracker, [key])
-                elif tracker.mode is not TrackingMode.BCAST:
-                    self.keys.add(tracker, key)
-        self._evict()
-        if self.outbox.messages:
-            self.outbox.push()
+            if read in self._pending.large:
+                read.has_run = True
+                self.backlog.add(self._track_in_steps(read), read.keys)
+                self._wake()
+            else:
+                self._pending.remove(read)
+                outdated += self._track(read, read.keys)
+        if outdated:
+            self.outbox.add_missing(tracker, outdated)
+        if evicted := self._evict():
+            self.outbox.push(evicted)
+        if tracker in self.outbox.messages:
+            self.outbox.push([tracker])
 
-    def _evict(self) -> None:
+    def _track(self, read: TrackedRead, keys: Iterable[bytes]) -> list[bytes]:
+        """Put the current ones among the `keys` of `read` into the table, and return the outdated ones."""
+        if not read.tracker.prefixes:
+            for key in keys:
+                if key not in read.outdated or key in read.read_again:
+                    self.keys.add(read.tracker, key)
+        return [key for key in keys if key in read.outdated] if read.outdated else []
+
+    def _track_in_steps(self, read: TrackedRead) -> Steps:
+        for keys in _in_parts(read.keys):
+            if read not in self._pending.large:  # its client has stopped tracking
+                return
+            self.outbox.add_missing(read.tracker, self._track(read, keys))
+            self._evict()
+            yield cost_of(keys)
+        self._pending.large.pop(read, None)
+
+    def _evict(self) -> dict[Tracker, None]:
+        """Invalidate the keys that exceed the table's limits, and return their trackers."""
+        trackers: dict[Tracker, None] = {}
         for tracker, key in self.keys.evict():
             self.outbox.add(tracker, [key])
+            trackers[tracker] = None
+        return trackers
 
-    def _writes_answered(self, tracker: Tracker, tickets: range, index: Index) -> None:
-        if index:
-            self._answered.setdefault(index, []).append((tracker, tickets))
+    def resume(self) -> list[Connection]:
+        """Run a slice of the backlog. Return the connections that have invalidations, which the caller must deliver."""
+        if self.backlog.size_bytes > self._max_backlog_bytes:
+            self._drop_backlog()
+        if self.backlog.jobs:
+            self.backlog.resume()
+            self._wake()
+        # The others are left to `delivering`, where one invalidation can also cover the replies that it follows.
+        receivers = self.outbox.push([tracker for tracker in self.outbox.messages if tracker.redirect])
+        return receivers + [tracker.connection for tracker in self.outbox.messages]
 
     # Changes.
 
-    def applied(self, index: Index, results: list[SessionBatchReplies], *, changes_all: bool) -> None:
-        """Invalidate what the entry `index` has changed. Its `results` have been passed to their connections."""
+    def applied(self, *, changes_all: bool) -> None:
+        """Invalidate what the latest entry has changed. Its replies have not been passed to their connections yet."""
         local = self._replica.machine.local
-        rows, local.last_rows = local.last_rows, {}
-        answered = self._answered.get(index, [])
-        self._answered.clear()
-        if local.last_script_reads:
-            self._add_script_reads()
-        if not any(result.lookups for result in results):
-            self._forget_scripts(answered)
-        if changes_all or _ROW_BYTES * len(rows) > self._budget_bytes:
+        accesses, local.last_accesses = local.last_accesses, []
+        changed = self._pending.applied(accesses)
+        if not self.outbox.messages:
+            self.backlog.renew()
+        if changes_all and local.last_flushed:
+            self._flush()
+        elif changes_all:
             self._invalidate_all()
-        else:
-            self._invalidate_rows(rows, self._sole_writer(answered, results))
-
-    def _add_script_reads(self) -> None:
-        """Add the keys that the scripts of the latest entry have read to the requests that may have called them."""
-        local = self._replica.machine.local
-        found, local.last_script_reads = local.last_script_reads, {}
-        left_bytes = self._budget_bytes
-        callers: list[TrackedRead] = []
-        for script, names in found.items():
-            keys = list(names)
-            cost = cost_of(keys)
-            for read in self._undelivered.by_script.get(script, ()):
-                callers.append(read)
-                if cost > left_bytes:
-                    read.outdates_all = True
-                else:
-                    left_bytes -= cost
-                    self._undelivered.add_keys(read, self._followed(read.tracker, keys))
-        for read in callers:
-            if read.outdates_all or read.tracker.connection.has_reply(read.ticket):
-                self._undelivered.end_scripts(read)
-
-    def _followed(self, tracker: Tracker, keys: list[bytes]) -> list[bytes]:
-        """Return those of a script's `keys` that `tracker` may hear about. The script may be another user's."""
-        if tracker.mode is TrackingMode.BCAST:
-            keys = [key for key in keys if key.startswith(tracker.prefixes)]
-        return self._readable(tracker.connection, keys)
-
-    def _forget_scripts(self, answered: _Answered) -> None:
-        """Do not track the keys of the `answered` scripts, which have read nothing."""
-        for tracker, tickets in answered:
-            for read in map(tracker.reads.get, tickets):
-                # If it is outdated, an earlier entry may have run it.
-                if read is not None and read.is_script and not (read.outdated or read.outdates_all):
-                    self._undelivered.remove(read)
-
-    def _sole_writer(self, answered: _Answered, results: list[SessionBatchReplies]) -> Tracker | None:
-        """Return the NOLOOP client that sent all commands of an entry. Rows do not show who has changed them."""
-        if not answered or not answered[0][0].no_loop:
-            return None
-        writer = answered[0][0]
-        own = sum(len(tickets) for tracker, tickets in answered if tracker is writer)
-        return writer if own == sum(len(result.replies) for result in results) else None
-
-    def _invalidate_rows(self, rows: Writes, writer: Tracker | None) -> None:
-        """Invalidate the keys of an entry's `rows`, but for `writer` only those that have expired."""
-        keys = changed_keys(rows)
-        expired = () if writer is None else expired_keys(rows, self._replica.machine.clock_ms)
-        for key in keys:
-            exempt = None if key in expired else writer
-            if key in self.keys.trackers:
-                for tracker in self.keys.take(key, keep=exempt):
-                    self.outbox.add(tracker, [key])
-            for read in self._undelivered.by_key.get(key, ()):
-                if read.tracker is not exempt and self._may_have_run(read):
-                    read.outdated.add(key)
-        self._broadcast(keys, writer, expired)
-        if self.outbox.messages:
+        if cached := {key: changed[key] for key in filter(self.keys.trackers.__contains__, changed)}:
+            self.backlog.run(self._invalidate(cached, cached), cached)
+        if changed and self.prefixes.items:
+            self.backlog.run(self._broadcast(changed), changed)
+        if self.outbox.messages or self.backlog.jobs:
             self._wake()
-        else:
-            self.outbox.renew()
 
-    def _may_have_run(self, read: TrackedRead) -> bool:
-        """Return False only if `read` still waits for its read index, and so will see the current state."""
-        connection = read.tracker.connection
-        return connection.has_reply(read.ticket) or bool(connection.order.logged_out) or self._reads.executor.uses_views
+    def _invalidate(self, keys: Iterable[bytes], writers: Writers) -> Steps:
+        for key in keys:
+            trackers = self.keys.take(key, writers.get(key, ANYONE))
+            for tracker in trackers:
+                self.outbox.add(tracker, [key])
+            yield (KEY_BYTES + len(key)) * (len(trackers) or 1)
 
-    def _broadcast(self, keys: list[bytes], writer: Tracker | None, expired: Container[bytes]) -> None:
-        for prefix, matching in self.prefixes.matches(keys).items():
-            for tracker in self.prefixes.trackers[prefix]:
-                if self.outbox.is_full:
-                    self.outbox.add_all(tracker)
-                    continue
-                wanted = [key for key in matching if key in expired] if tracker is writer else matching
-                self.outbox.add(tracker, self._readable(tracker.connection, wanted))
+    def _broadcast(self, changed: Writers) -> Steps:
+        for keys in _in_parts(changed):
+            for prefix, matching in self.prefixes.matches(keys).items():
+                cost = cost_of(matching)
+                for tracker in list(self.prefixes.trackers.get(prefix, ())):
+                    if tracker.prefixes:  # otherwise it has stopped tracking since the last step
+                        self.outbox.add(tracker, self._wanted(tracker, matching, changed))
+                    yield cost
+            yield len(keys) * _MATCH_BYTES
 
-    def _readable(self, connection: Connection, keys: list[bytes]) -> list[bytes]:
-        """Return the `keys` that the connection's user may read. Even the names of the others are private."""
+    def _wanted(self, tracker: Tracker, keys: list[bytes], writers: Writers) -> list[bytes]:
+        """Return the `keys` to broadcast to `tracker`. Even the name of a key that its user may not read is private."""
+        connection = tracker.connection
+        if tracker.no_loop:
+            keys = [key for key in keys if writers[key] != connection.id]
         if not connection.guarded:
             return keys
-        self.outbox.charge(keys)
         user = None if connection.user is None else self._find_user(connection.user)
         return [] if user is None else [key for key in keys if may_read_key(user, key)]
 
-    def _invalidate_all(self) -> None:
+    def _send_nulls(self) -> None:
         for tracker in self.trackers.values():
-            self.keys.forget(tracker)
             self.outbox.add_all(tracker)
-            for read in filter(self._may_have_run, tracker.reads.values()):
-                read.outdated.update(read.keys)
+        self._pending.outdate_all()
         self._wake()
 
+    def _flush(self) -> None:
+        """Empty all caches after FLUSHDB or FLUSHALL. As in Redis, that names no keys."""
+        self._send_nulls()
+        for tracker in self.trackers.values():
+            self.keys.forget(tracker)
+
+    def _invalidate_all(self) -> None:
+        """Empty all caches because the changes are unknown, even those of libraries that ignore the null."""
+        self._send_nulls()
+        keys = list(self.keys.trackers)
+        self.backlog.add(self._invalidate(keys, {}), keys)
+
+    def _drop_backlog(self) -> None:
+        self.backlog.clear()
+        self._pending.forget_delivered()
+        self._invalidate_all()
+
     def snapshot_installed(self) -> None:
-        for reads in self._undelivered.by_script.values():
-            for read in reads:  # the snapshot may have skipped its script, whose keys are then unknown
-                read.outdates_all = True
         if self.trackers:
+            self._pending.entries_skipped()
             self._invalidate_all()
 
     def tick(self, now_ms: int) -> None:
         if self.trackers and self._watchdog.must_flush(now_ms):
             self._invalidate_all()
+        if self.backlog.jobs and self.backlog.age_ms(now_ms) >= self._watchdog.max_delay_ms:
+            self._drop_backlog()
+
+
+def _in_parts(keys: Iterable[bytes]) -> Iterator[list[bytes]]:
+    rest = iter(keys)
+    while part := list(islice(rest, _KEYS_PER_STEP)):
+        yield part

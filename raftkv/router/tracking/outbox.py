@@ -1,12 +1,12 @@
 """`Outbox`: collects invalidations, and pushes them in the form that their receiver's protocol needs.
 
-Invariant: the work is bounded. Once the collected keys reach their budget, a client that needs more gets the *null
-invalidation* instead, which empties its whole cache. The server disconnects a client that does not read its pushes.
+The *null invalidation* empties a client's whole cache. Some libraries ignore it, so it never replaces named keys.
+The server disconnects a client that does not read its pushes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from raftkv.kv.replies import Pushes, Reply
@@ -14,53 +14,39 @@ from raftkv.router.connection import Connection
 from raftkv.router.tracking.tracker import Tracker
 
 _CHANNEL: Final = b"__redis__:invalidate"
-_KEY_BYTES: Final = 100
-"""What a key counts towards the budget beyond its name."""
-
-
-def cost_of(keys: Sequence[bytes]) -> int:
-    """Return what `keys` count towards the budget."""
-    return _KEY_BYTES * len(keys) + sum(map(len, keys))
 
 
 class Outbox:
-    """The invalidations for the `connections` of one node, within `budget_bytes` from one `push` to the next."""
+    """The invalidations for the `connections` of one node."""
 
-    def __init__(self, connections: Mapping[int, Connection], budget_bytes: int) -> None:
+    def __init__(self, connections: Mapping[int, Connection]) -> None:
         self._connections = connections
-        self._budget_bytes = self._left_bytes = budget_bytes
-        self.messages: dict[Tracker, list[Reply]] = {}
+        self.messages: dict[Tracker, list[list[Reply] | None]] = {}
         """The keys of each message, or None for all keys."""
-
-    @property
-    def is_full(self) -> bool:
-        """Whether the budget is used up."""
-        return self._left_bytes < 0
-
-    def renew(self) -> None:
-        """Restore the whole budget."""
-        self._left_bytes = self._budget_bytes
-
-    def charge(self, keys: Sequence[bytes]) -> None:
-        """Count work on `keys` towards the budget."""
-        self._left_bytes -= cost_of(keys)
 
     def add(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
         """Invalidate `keys`, in one message."""
-        self.charge(keys)
-        if self.is_full:
-            self.add_all(tracker)
-        elif keys:
+        if keys:
             self.messages.setdefault(tracker, []).append([*keys])
+
+    def add_missing(self, tracker: Tracker, keys: list[bytes]) -> None:
+        """Invalidate each of `keys`, unless a message that has not been pushed names it."""
+        named = {key for message in self.messages.get(tracker, ()) for key in message or ()}
+        for key in dict.fromkeys(keys):
+            if key not in named:
+                self.add(tracker, [key])
 
     def add_all(self, tracker: Tracker) -> None:
         """Invalidate all keys."""
-        self.messages[tracker] = [None]
+        messages = self.messages.setdefault(tracker, [])
+        if messages[-1:] != [None]:
+            messages.append(None)
 
-    def push(self) -> list[Connection]:
-        """Queue the messages on their connections, after the replies that are ready. Return those connections."""
+    def push(self, trackers: Iterable[Tracker]) -> list[Connection]:
+        """Queue the messages of `trackers` after the replies that are ready. Return the connections that get them."""
         pushes: dict[Connection, list[Sequence[Reply]]] = {}
-        for tracker, messages in self.messages.items():
+        for tracker in trackers:
+            messages = self.messages.pop(tracker)
             own = tracker.connection
             receiver = self._connections.get(tracker.redirect) if tracker.redirect else own
             if receiver is None or receiver.closed:
@@ -71,8 +57,6 @@ class Outbox:
                 pushes.setdefault(receiver, []).extend((b"invalidate", keys) for keys in messages)
             elif tracker.redirect and receiver.subscribed:  # RESP2 has no other way to push
                 pushes.setdefault(receiver, []).extend((b"message", _CHANNEL, keys) for keys in messages)
-        self.messages.clear()
-        self.renew()
         for connection, its in pushes.items():
             connection.push(Pushes(its))
         return list(pushes)

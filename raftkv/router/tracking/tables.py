@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Iterator
-from itertools import takewhile
 from typing import Final
 
-from raftkv.kv.scripts.read_keys import ScriptSignature
-from raftkv.router.tracking.tracker import TrackedRead, Tracker
+from raftkv.kv.access_log import ANYONE
+from raftkv.router.tracking.tracker import Tracker
 
 DEFAULT_MAX_KEYS: Final = 1_000_000
 
@@ -41,9 +40,9 @@ class KeyTable:
         self.items += 1
         self.size_bytes += _ITEM_BYTES + len(key)
 
-    def take(self, key: bytes, *, keep: Tracker | None = None) -> list[Tracker]:
-        """Remove and return the trackers of `key`, except `keep`."""
-        taken = [tracker for tracker in self.trackers.get(key, ()) if tracker is not keep]
+    def take(self, key: bytes, writer: int = ANYONE) -> list[Tracker]:
+        """Remove and return the trackers of `key`, except the connection `writer`."""
+        taken = [tracker for tracker in self.trackers.get(key, ()) if tracker.connection.id != writer]
         for tracker in taken:
             tracker.cached.remove(key)
             self._remove(tracker, key)
@@ -108,52 +107,3 @@ class PrefixTable:
                 if (prefix := key[:length]) in self.trackers:
                     found.setdefault(prefix, []).append(key)
         return found
-
-
-class UndeliveredReads:
-    """The reads whose replies have not been delivered. The limits on requests in flight bound them."""
-
-    def __init__(self) -> None:
-        self.by_key: dict[bytes, dict[TrackedRead, None]] = {}
-        self.by_script: dict[ScriptSignature, dict[TrackedRead, None]] = {}
-        """The reads whose scripts may still run."""
-
-    def add(self, read: TrackedRead) -> None:
-        """Take a read that was just dispatched."""
-        read.tracker.reads[read.ticket] = read
-        for key in read.keys:
-            self.by_key.setdefault(key, {})[read] = None
-        for script in read.scripts:
-            self.by_script.setdefault(script, {})[read] = None
-
-    def add_keys(self, read: TrackedRead, keys: list[bytes]) -> None:
-        """Note that a script of `read` has read `keys`."""
-        for key in keys:
-            reads = self.by_key.setdefault(key, {})
-            if read not in reads:
-                reads[read] = None
-                read.keys.append(key)
-
-    def end_scripts(self, read: TrackedRead) -> None:
-        """Stop waiting for the scripts of `read`."""
-        while read.scripts:
-            script = read.scripts.pop()
-            del self.by_script[script][read]
-            if not self.by_script[script]:
-                del self.by_script[script]
-
-    def remove(self, read: TrackedRead) -> None:
-        """Forget `read`."""
-        del read.tracker.reads[read.ticket]
-        self.end_scripts(read)
-        for key in read.keys:
-            del self.by_key[key][read]
-            if not self.by_key[key]:
-                del self.by_key[key]
-
-    def take_delivered(self, tracker: Tracker) -> list[TrackedRead]:
-        """Remove and return the reads of `tracker` whose replies have been delivered."""
-        reads = [tracker.reads[ticket] for ticket in takewhile(tracker.connection.has_delivered, tracker.reads)]
-        for read in reads:
-            self.remove(read)
-        return reads

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Sequence
-from itertools import islice
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from raftkv.kv.acl.targets import keys_in, wrapped_in
-from raftkv.kv.commands.table import find_spec, find_subcommand, keys_of, spec_of
+from raftkv.kv.commands.table import find_subcommand, keys_of, spec_of
 from raftkv.kv.replies import CommandError
-from raftkv.kv.scripts.read_keys import ScriptSignature, signature_of
 from raftkv.router.connection import Connection
 
 _MAX_DEPTH: Final = 2
@@ -28,20 +26,39 @@ class TrackingMode(enum.Enum):
     BCAST = b"bcast"
 
 
-class TrackedRead(Struct, eq=False):
-    """A request that reads `keys`, from its dispatch until its reply is delivered.
+class NamedKeys(Struct):
+    """The keys that requests `read`, and those that their scripts have `declared`: None if they call no script."""
 
-    `outdated` are those of them that may have changed since it read them. With `outdates_all`, its reply is followed
-    by the invalidation of all keys. The keys that its `scripts` read are added when their entry is applied.
+    read: list[bytes] = []
+    declared: list[bytes] | None = None
+
+
+class TrackedRead(Struct, eq=False):
+    """A request whose reply the client may cache.
+
+    Attributes:
+        declared: as in `NamedKeys`.
+        keys: the keys on which the reply depends. Those of scripts are added when their entry is applied.
+        outdated: the keys that have changed since it read them.
+        read_again: those of them that it has read again since.
+        has_run: an entry has executed it, or its reply has been delivered.
+        has_unknown_keys: a snapshot may have skipped its script.
     """
 
     tracker: Tracker
     ticket: int
-    keys: list[bytes]
-    is_script: bool
+    declared: list[bytes] | None
+    keys: dict[bytes, None] = {}
     outdated: set[bytes] = set()
-    outdates_all: bool = False
-    scripts: set[ScriptSignature] = set()
+    read_again: set[bytes] = set()
+    has_run: bool = False
+    has_unknown_keys: bool = False
+
+    def outdate(self, key: bytes, writer: int) -> None:
+        """Note that `writer` (see `kv.access_log.Writers`) has changed `key` after this read."""
+        if writer != self.tracker.connection.id:
+            self.outdated.add(key)
+            self.read_again.discard(key)
 
 
 class Tracker(Struct, eq=False):
@@ -54,8 +71,7 @@ class Tracker(Struct, eq=False):
         caching: CLIENT CACHING has reversed the mode's default for the next command or transaction.
         prefixes: in BCAST mode, the prefixes that it follows.
         cached: in the other modes, its keys in the `KeyTable`.
-        queued: the keys that its commands since MULTI will read.
-        queued_scripts: the scripts among those commands.
+        queued: the keys that its commands since MULTI name.
         reads: its undelivered reads by ticket, in order.
     """
 
@@ -67,75 +83,51 @@ class Tracker(Struct, eq=False):
     caching: bool = False
     prefixes: tuple[bytes, ...] = ()
     cached: set[bytes] = set()
-    queued: list[bytes] = []
-    queued_scripts: set[ScriptSignature] = set()
+    queued: NamedKeys = field(default_factory=NamedKeys)
     reads: dict[int, TrackedRead] = {}
 
-    def cacheable_scripts(self, request: Sequence[bytes]) -> set[ScriptSignature]:
-        """Like `cacheable_keys`, for the scripts that the request runs. Call this first."""
-        transaction = self.connection.transaction
-        scripts = _scripts_in(request) if self.mode is TrackingMode.BCAST or self._caches_next else set()
-        if transaction.items is not None:
-            if not transaction.aborted:
-                self.queued_scripts |= scripts
-            return set()
-        queued, self.queued_scripts = self.queued_scripts, set()
-        return queued if request[0].lower() == b"exec" else scripts
-
-    def cacheable_keys(self, request: Sequence[bytes]) -> list[bytes]:
+    def cacheable_keys(self, request: Sequence[bytes]) -> NamedKeys | None:
         """Take the request that was just dispatched, and return the keys on which a cached reply would depend."""
         transaction, name = self.connection.transaction, request[0].lower()
+        is_wanted = self.caching if self.mode is TrackingMode.OPTIN else not self.caching
         if transaction.items is not None:
-            if not transaction.aborted:  # otherwise its quota no longer limits the queue
-                self.queued += self._wanted_keys(request)
-            return []
-        keys = self.queued if name == b"exec" else self._wanted_keys(request)
-        self.queued = []
+            if is_wanted and not transaction.aborted:  # otherwise its quota no longer limits the queue
+                _collect_keys(request, self.queued)
+            return None
+        keys = self.queued if name == b"exec" else NamedKeys()
+        if is_wanted:
+            _collect_keys(request, keys)
+        self.queued = NamedKeys()
         if name != b"client":
             self.caching = False
-        return keys
+        if self.prefixes:
+            keys.read = self.followed(keys.read)
+        return keys if keys.read or keys.declared is not None else None
 
-    def _wanted_keys(self, request: Sequence[bytes]) -> list[bytes]:
-        if self.mode is TrackingMode.BCAST:
-            return [key for key in _read_keys(request) if key.startswith(self.prefixes)]
-        return _read_keys(request) if self._caches_next else []
-
-    @property
-    def _caches_next(self) -> bool:
-        return self.caching if self.mode is TrackingMode.OPTIN else not self.caching
+    def followed(self, keys: list[bytes]) -> list[bytes]:
+        """Return `keys`, but in BCAST mode only those that have one of the prefixes."""
+        return [key for key in keys if key.startswith(self.prefixes)] if self.prefixes else keys
 
 
-def is_script(request: Sequence[bytes]) -> bool:
-    """Return whether `request`, which names keys, calls a script or a function."""
-    spec = find_spec(request[0])
-    return spec is not None and spec.group == "scripting"
-
-
-def _scripts_in(request: Sequence[bytes], depth: int = 0) -> set[ScriptSignature]:
-    """Return the scripts and functions that `request` calls."""
+def _collect_keys(request: Sequence[bytes], found: NamedKeys, depth: int = 0) -> None:
+    """Add the keys of a read-only command to `found`, or those that a script declares."""
     try:
         spec = spec_of(request)
     except CommandError:
-        return set()
+        return
     if spec.members is not None and depth < _MAX_DEPTH:
-        return {script for member in wrapped_in(spec, request) for script in _scripts_in(member, depth + 1)}
-    if spec.group == "scripting" and spec.counted_keys:
-        return {signature_of(islice(request, spec.counted_keys + 1, None))}
-    return set()
-
-
-def _read_keys(request: Sequence[bytes], depth: int = 0) -> list[bytes]:
-    """Return the keys of a read-only command, or those that a script declares."""
-    try:
-        spec = spec_of(request)
-    except CommandError:
-        return []
-    if spec.members is not None and depth < _MAX_DEPTH:
-        return [key for member in wrapped_in(spec, request) for key in _read_keys(member, depth + 1)]
+        for member in wrapped_in(spec, request):
+            _collect_keys(member, found, depth + 1)
+        return
     inner = find_subcommand(spec, request[1]) if spec.subcommands and len(request) > 1 else None
     shown = inner or spec
-    if "readonly" not in shown.flags and spec.group != "scripting":
-        return []
+    if spec.group == "scripting" and spec.counted_keys:
+        keys = found.declared = found.declared or []
+    elif "readonly" in shown.flags:
+        keys = found.read
+    else:
+        return
     if spec.find_keys is None:  # much faster for very many keys
-        return list(keys_of(shown, request))
-    return [keys.start for keys in keys_in(spec, shown, request, b"", None) if keys.end is None]
+        keys += keys_of(shown, request)
+    else:
+        keys += [named.start for named in keys_in(spec, shown, request, b"", None) if named.end is None]

@@ -26,6 +26,8 @@ class Watchdog:
         self._reads = reads
         self._limit_ms = limit_ms
         self._interval_ms = limit_ms // _CHECKS_PER_LIMIT
+        self.max_delay_ms = limit_ms - self._interval_ms
+        """How late an invalidation may be. One interval is left for the time between ticks, and for the delivery."""
         self._since_ms: int | None = None
         self._next_flush_ms = 0
         self._probe: ReadRun | None = None
@@ -47,8 +49,7 @@ class Watchdog:
         return True
 
     def _is_cut_off(self, unconfirmed_ms: int) -> bool:
-        # One interval is left for the time between ticks, and for the delivery.
-        return unconfirmed_ms >= self._limit_ms - self._interval_ms or not self._replica.ready_to_serve
+        return unconfirmed_ms >= self.max_delay_ms or not self._replica.ready_to_serve
 
     def _expiry_lags(self) -> bool:
         """Return whether expired keys have long been waiting for the entry that deletes, and so invalidates, them."""

@@ -1,0 +1,82 @@
+"""`Backlog`: divides the work on very many keys into slices, so that other clients are served in between."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from msgspec import Struct
+
+KEY_BYTES: Final = 100
+"""What a key counts towards a budget beyond its name."""
+
+_LATER_SLICE_DIVISOR: Final = 16
+
+Steps = Iterator[int]
+"""Does some work at each step, and yields its cost."""
+
+
+def cost_of(keys: Collection[bytes]) -> int:
+    """Return what `keys` count towards a budget."""
+    return KEY_BYTES * len(keys) + sum(map(len, keys))
+
+
+class _Job(Struct):
+    steps: Steps
+    size_bytes: int
+    seen_ms: int | None = None
+
+
+class Backlog:
+    """The unfinished jobs. Their order does not matter, because a late invalidation covers all earlier replies.
+
+    The first slice takes `budget_bytes`. It is longer than the others, since only it precedes the writer's reply.
+    """
+
+    def __init__(self, budget_bytes: int) -> None:
+        self._budget_bytes = self._left_bytes = budget_bytes
+        self.jobs: deque[_Job] = deque()
+        self.size_bytes = 0
+
+    def renew(self) -> None:
+        """Begin a new first slice."""
+        self._left_bytes = self._budget_bytes
+
+    def run(self, steps: Steps, keys: Collection[bytes]) -> None:
+        """Work on `keys` until the slice ends, and keep the rest for later."""
+        if not self._finishes(steps):
+            self.add(steps, keys)
+
+    def add(self, steps: Steps, keys: Collection[bytes]) -> None:
+        """Keep the work on `keys` for later slices."""
+        self.jobs.append(_Job(steps, cost_of(keys)))
+        self.size_bytes += self.jobs[-1].size_bytes
+
+    def resume(self) -> None:
+        """Run a later slice. The jobs alternate, so that a short one does not wait for a long one."""
+        self._left_bytes = self._budget_bytes // _LATER_SLICE_DIVISOR
+        while self.jobs and self._finishes(self.jobs[0].steps):
+            self.size_bytes -= self.jobs.popleft().size_bytes
+        self.jobs.rotate(-1)
+
+    def _finishes(self, steps: Steps) -> bool:
+        for cost in steps:
+            self._left_bytes -= cost
+            if self._left_bytes < 0:
+                return False
+        return True
+
+    def age_ms(self, now_ms: int) -> int:
+        """Return for how long the calls of this method have seen the oldest job."""
+        oldest_ms = now_ms
+        for job in self.jobs:
+            if job.seen_ms is None:
+                job.seen_ms = now_ms
+            oldest_ms = min(oldest_ms, job.seen_ms)
+        return now_ms - oldest_ms
+
+    def clear(self) -> None:
+        """Discard all jobs."""
+        self.jobs.clear()
+        self.size_bytes = 0
