@@ -181,7 +181,8 @@ class Query:
                 yield skipped
         if undone and not found_write:
             raise InvalidRequest(
-                f"no selected key or file was changed at position {request.moment}; `raftkv history` lists the writes"
+                f"no selected key or file was changed at position {request.moment}; `raftkv history` lists the writes. "
+                f"Function libraries never go back, but `raftkv backup create DEST --before {request.moment}` saves them"
             )
 
 

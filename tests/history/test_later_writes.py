@@ -131,6 +131,14 @@ def test_the_writes_of_a_function_are_undone_without_its_library():
         assert content(node.client, "k") == "job=1"
 
 
+@pytest.mark.long
+def test_the_undo_of_a_function_flush_names_the_backup_that_has_the_library():
+    with node_at(None) as node:
+        node.client.execute("FUNCTION", "LOAD", library("return 1"))
+        position = mistake(node, "FUNCTION FLUSH")
+        assert f"backup create DEST --before {position}" in run(node, "rewind", "--undo", position, exit_code=1)
+
+
 def test_jobs_return_although_a_scheduler_has_polled_for_them(node):
     """Huey reads and removes the due range in a script, once a second, whether or not it finds anything."""
     execute(node.client, "ZADD k 1 due 9 later")
