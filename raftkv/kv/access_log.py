@@ -7,7 +7,7 @@ name stands for that key in every database. Nothing here affects a row or a repl
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Final
 
@@ -24,11 +24,15 @@ Writers = dict[bytes, int]
 
 
 class Author(Struct, frozen=True, gc=False):
-    """The `client` that sent a command. `writer` marks its changes. With a `ticket`, its reads are recorded too."""
+    """The `client` that sent a command. `writer` marks its changes. With a `ticket`, its reads are recorded too.
+
+    With `only_keys`, nothing needs to be recorded unless the entry changes one of them.
+    """
 
     client: int
     writer: int
     ticket: int | None = None
+    only_keys: Collection[bytes] | None = None
 
 
 _OTHERS: Final = Author(ANYONE, ANYONE)
@@ -59,6 +63,17 @@ def changed_keys(names: Iterable[bytes], writer: int = ANYONE) -> Writers:
 def unattributed(rows: Writes) -> Access:
     """Return all changes of an entry with `rows`, without their authors."""
     return Access(_OTHERS, changed_keys(rows), {}, [])
+
+
+def inferred_accesses(rows: Writes, authors: list[Author]) -> list[Access] | None:
+    """Return the accesses of an entry with `rows`, or None if only an `AccessLog` can show what `authors` need."""
+    if any(author.only_keys is None for author in authors):
+        return None
+    everything = unattributed(rows)
+    changed = everything.changed.keys()
+    if not all(changed.isdisjoint(author.only_keys or ()) for author in authors):
+        return None
+    return [*(Access(author, {}, {}, []) for author in authors), everything]
 
 
 def keys_read_by(read: object) -> Iterator[bytes]:

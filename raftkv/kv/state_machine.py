@@ -30,7 +30,7 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
 from raftkv.kv import index_sweep, overwrite_filter, rank_migration, set_runs
-from raftkv.kv.access_log import Access, AccessLog, unattributed
+from raftkv.kv.access_log import Access, AccessLog, Author, inferred_accesses, unattributed
 from raftkv.kv.answer_cache import AnswerCache
 from raftkv.kv.batch import (
     FORMAT_VERSION,
@@ -216,16 +216,16 @@ class _Entry(Struct, eq=False):
     clients: SessionChanges
     deleted_expired: bool = False
     command_bytes: int = 0
-    _accesses: list[Access] | None = None
+    known_accesses: list[Access] | None = None
 
     def accesses(self) -> list[Access]:
         """Return the keys that the finished entry has changed and read."""
-        if self._accesses is None:
+        if self.known_accesses is None:
             log = self.changes.access_log
-            self._accesses = [] if log is None else log.accesses
+            self.known_accesses = [] if log is None else log.accesses
             if log is None or self.changes.cleared:
-                self._accesses.append(unattributed(self.changes.rows))
-        return self._accesses
+                self.known_accesses.append(unattributed(self.changes.rows))
+        return self.known_accesses
 
 
 def read_position(rows: Rows) -> Position:
@@ -536,11 +536,14 @@ class KvMachine:
         batch = self._decode(index, payload)
         if batch.step is not None and RULES[self.machine_version].has_shards:
             return (yield from self._apply_step(index, term, batch, batch.step))
-        if batch.effects is not None and batch.scripts and self._may_take_effects() and not self._has_authors(batch):
+        if batch.effects is not None and batch.scripts and self._may_take_effects():
             if len(batch.effects) > _MAX_INLINE_EFFECTS_BYTES:
                 yield ApplyPhase.COMPUTE
             if (fitting := effects.fitting_effects(batch, self.digest, term)) is not None:
-                return (yield from self._take_effects(index, term, batch, *fitting))
+                authors = self._authors_in(batch)
+                accesses = inferred_accesses(fitting[0].rows, authors) if authors else None
+                if accesses or not authors:
+                    return (yield from self._take_effects(index, term, batch, *fitting, accesses))
         try:
             if batch.scripts and replay.is_slow(batch.scripts):
                 raise TooSlowForLoop
@@ -579,7 +582,7 @@ class KvMachine:
             yield ApplyPhase.COMPUTE
             registry_history.trim(changes, batch.registry_bytes)
         cleaned = len(changes.rows) if changes.has_backlog else 0
-        if self.local.authors and dry_run is None and self._has_authors(batch):
+        if self.local.authors and dry_run is None and self._authors_in(batch):
             changes.mark()
             changes.access_log = AccessLog(self.local.authors)
             changes.access_log.end_access(changes.rows)  # no client is the author of an expiry
@@ -639,19 +642,28 @@ class KvMachine:
         """Return whether an entry need not be executed here. Observers need each command."""
         return not self._is_observed
 
-    def _has_authors(self, batch: Batch) -> bool:
-        """Return whether `batch` holds commands for which this node's tracking clients need an `AccessLog`."""
-        authors = self.local.authors
-        return bool(authors) and any((one.session, one.first) in authors for one in batch.session_batches)
+    def _authors_in(self, batch: Batch) -> list[Author]:
+        """Return the authors of those commands of `batch` that concern this node's tracking clients."""
+        authors: list[Author] = []
+        for one in batch.session_batches:
+            authors += self.local.authors.get((one.session, one.first), {}).values()
+        return authors
 
     def _take_effects(
-        self, index: int, term: int, batch: Batch, taken: effects.Effects, replies: list[list[Reply]]
+        self,
+        index: int,
+        term: int,
+        batch: Batch,
+        taken: effects.Effects,
+        replies: list[list[Reply]],
+        accesses: list[Access] | None,
     ) -> ApplySlices:
         """Apply `batch` from the effects of its dry run, and the `replies` to each of its session batches."""
         entry = self._begin(index, term, batch, inline=False, dry_run=None)
         entry.deleted_expired = self._first_due_ms is not None and self._first_due_ms < entry.clock_ms
         entry.command_bytes = len(batch.effects or b"")
         entry.scripts.messages = taken.messages
+        entry.known_accesses = accesses
         effects.take_rows(taken, entry.changes)
         results = []
         for one, its_replies, counts in zip(batch.session_batches, replies, taken.replies, strict=True):

@@ -86,6 +86,12 @@ def a_reply_is_tracked_only_from_its_delivery(patch):
     patch.setattr(PendingReads, "_executed", lambda self, read, access, later: None)
 
 
+@_checked("cache-order", scripts.test_a_read_is_ordered_against_another_clients_script_in_its_entry, "k", True)
+def effects_hide_the_tracked_reads_of_their_entry(patch):
+    """A read counts as following every script of its entry."""
+    patch.setattr(state_machine, "inferred_accesses", lambda rows, authors: [access_log.unattributed(rows)])
+
+
 @_checked("cache-order", checks.test_a_key_that_changes_while_a_large_read_enters_the_table_is_invalidated)
 def a_large_read_is_followed_only_until_its_delivery(patch):
     """A change of a key that is not in the table yet goes unnoticed."""

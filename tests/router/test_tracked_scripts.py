@@ -56,6 +56,20 @@ def test_a_script_that_reads_very_many_keys_is_tracked_in_slices():
     assert node.write("SET 77 new") == [changed("77")]
 
 
+@pytest.mark.parametrize(("key", "reads_first"), [("k", True), ("k", False), ("other", True)])
+def test_a_read_is_ordered_against_another_clients_script_in_its_entry(key, reads_first):
+    node = Caching()
+    requests = {1: ["MULTI", "GET k", "EXEC"], 2: [script("for i = 1, 20 do redis.call('set', KEYS[1], i) end", key)]}
+    for connection in (1, 2) if reads_first else (2, 1):
+        node.ask(*requests[connection], connection=connection)
+    node.flush()
+    node.settle()
+    assert node.batches()[-1].effects
+    is_outdated = key == "k" and reads_first
+    assert (changed("k") in node.take()) == is_outdated
+    assert (changed("k") in node.write("SET k new")) != is_outdated
+
+
 def test_scripts_with_equal_arguments_are_tracked_apart():
     node = Caching()
     node.ask(script("redis.call('get', 'j')"), connection=2)

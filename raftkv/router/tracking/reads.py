@@ -79,8 +79,9 @@ class PendingReads:
             writer = run.sender if tracker.no_loop else ANYONE
             plain = Author(run.sender, writer)
             for ticket, position in enumerate(range(start, end), run.ticket):
-                if ticket in tracker.reads:
-                    authors[position] = Author(run.sender, writer, ticket)
+                if (read := tracker.reads.get(ticket)) is not None:
+                    only_keys = read.keys if read.declared is None and not tracker.no_loop else None
+                    authors[position] = Author(run.sender, writer, ticket, only_keys)
                 elif tracker.no_loop:
                     authors[position] = plain
         return authors

@@ -94,10 +94,12 @@ class Tracker(Struct, eq=False):
             if is_wanted and not transaction.aborted:  # otherwise its quota no longer limits the queue
                 _collect_keys(request, self.queued)
             return None
-        keys = self.queued if name == b"exec" else NamedKeys()
-        if is_wanted:
-            _collect_keys(request, keys)
-        self.queued = NamedKeys()
+        keys, self.queued = self.queued, NamedKeys()
+        if name != b"exec":
+            keys.read.clear()  # those of a discarded transaction
+            keys.declared = None
+            if is_wanted:
+                _collect_keys(request, keys)
         if name != b"client":
             self.caching = False
         if self.prefixes:
