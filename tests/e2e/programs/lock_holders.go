@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -20,24 +21,25 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// acquire retries, because an attempt times out after 20 ms.
-func acquire(locker rueidislock.Locker, name string) context.Context {
-	for range 100 {
-		if held, _, err := locker.TryWithContext(context.Background(), name); err == nil {
-			return held
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	panic("could not acquire lock " + name)
+func acquire(option rueidis.ClientOption, name string) context.Context {
+	locker := must(rueidislock.NewLocker(rueidislock.LockerOption{
+		ClientOption:   option,
+		KeyMajority:    1,
+		NoLoopTracking: true,
+		TryNextAfter:   3 * time.Second, // a busy machine cannot commit within the default of 20 ms
+	}))
+	held, _, err := locker.WithContext(context.Background(), name)
+	return must(held, err)
 }
 
 func main() {
 	option := rueidis.ClientOption{InitAddress: os.Args[1:2]}
 	locks := make([]context.Context, must(strconv.Atoi(os.Args[2])))
+	var acquiring sync.WaitGroup
 	for i := range locks {
-		locker := must(rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: option, KeyMajority: 1, NoLoopTracking: true}))
-		locks[i] = acquire(locker, strconv.Itoa(i))
+		acquiring.Go(func() { locks[i] = acquire(option, strconv.Itoa(i)) })
 	}
+	acquiring.Wait()
 	time.Sleep(time.Duration(must(strconv.Atoi(os.Args[3]))) * time.Second)
 	lost, client := 0, must(rueidis.NewClient(option))
 	for i, held := range locks {
