@@ -424,6 +424,14 @@ def test_errors_of_a_command_are_its_outcome() -> None:
     assert harness.do(INCR) == [2]
 
 
+def test_a_command_that_the_node_lacks_is_asked_about_again() -> None:
+    """After an upgrade it may be a write, which must go into the session."""
+    harness = ClientHarness()
+    for _ in range(2):
+        harness.do(any_command(("NONSENSE", "n")))
+    assert harness.asked.count([b"COMMAND", b"INFO", b"NONSENSE"]) == 2
+
+
 def test_the_kind_of_an_unknown_command_is_asked_once() -> None:
     """`execute` sends a write in the session and a read plainly, and asks a node which it is, once for each name."""
     harness = ClientHarness()

@@ -68,7 +68,9 @@ __all__ = [
     "parse_in",
     "parse_request",
     "spec_of",
+    "unknown_command_text",
     "unknown_subcommand",
+    "unknown_subcommand_text",
     "wrong_arity",
 ]
 
@@ -168,7 +170,12 @@ def check_subcommand(spec: Spec, args: Sequence[bytes]) -> Subcommand:
 
 def unknown_subcommand(name: str, given: bytes) -> NoReturn:
     """Raise Redis's error for an unknown subcommand of `name`."""
-    fail(f"unknown subcommand '{printable(given[:_SHOWN_BYTES])}'. Try {name.upper()} HELP.")
+    fail(unknown_subcommand_text(name, given))
+
+
+def unknown_subcommand_text(name: str, given: bytes) -> str:
+    """Return Redis's error for an unknown subcommand of `name`."""
+    return f"unknown subcommand '{printable(given[:_SHOWN_BYTES])}'. Try {name.upper()} HELP."
 
 
 def wrong_arity(name: str) -> NoReturn:
@@ -220,7 +227,7 @@ def spec_of(args: Sequence[bytes]) -> Spec:
     """
     spec = _BY_SPELLING.get(args[0]) or _BY_SPELLING.get(args[0].lower())
     if spec is None:
-        _refuse_unknown(args)
+        fail(unknown_command_text(args))
     arity = spec.arity
     if len(args) != arity:
         if arity > 0 or len(args) < -arity:
@@ -359,13 +366,14 @@ def _refuse_key() -> NoReturn:
     fail(f"key is longer than {MAX_KEY_BYTES} bytes")
 
 
-def _refuse_unknown(args: Sequence[bytes]) -> NoReturn:
+def unknown_command_text(args: Sequence[bytes]) -> str:
+    """Return the error for the request `args`, if its command is unknown."""
     advice = UNSUPPORTED.get(args[0][:_SHOWN_BYTES].decode("latin-1").lower())
     if advice is not None:
-        fail(f"unknown command '{printable(args[0])}': {advice}")
+        return f"unknown command '{printable(args[0])}': {advice}"
     shown = ""
     for arg in args[1:]:
         if len(shown) >= _SHOWN_BYTES:
             break
         shown += f"'{printable(arg[: _SHOWN_BYTES - len(shown)])}' "
-    fail(f"unknown command '{printable(args[0][:_SHOWN_BYTES])}', with args beginning with: {shown}")
+    return f"unknown command '{printable(args[0][:_SHOWN_BYTES])}', with args beginning with: {shown}"

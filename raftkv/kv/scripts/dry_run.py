@@ -19,6 +19,7 @@ from raftkv.errors import ProtocolError, RaftkvError
 from raftkv.kv import arguments, libraries, script_cache
 from raftkv.kv.acl import users
 from raftkv.kv.acl.check import denial
+from raftkv.kv.added_commands import ADDED_IN, earlier_error, too_new_text
 from raftkv.kv.batch import Batch, ScriptMessage, ScriptRecord
 from raftkv.kv.command import Command, Kind, Read, Spec, Write
 from raftkv.kv.commands.blocking import Blocking
@@ -88,6 +89,7 @@ _SHARDED_CODES: Final = _OWN_CODES | {"ASK", "CROSSSLOT", "MOVED", "TRYAGAIN"}
 _CONNECTION: Final = Kind.CONNECTION
 _LOGGED: Final = (Read, Write)
 _NO_CALLS: Final = encode_commands([])
+_UNKNOWN: Final = "Unknown Redis command called from script"
 _NOT_ALLOWED: Final = "This Redis command is not allowed from script"
 
 
@@ -346,7 +348,7 @@ class _ScriptCalls:
             fail(f"{spec.name} command is not allowed with BLOCK option from scripts")
         version = self._changes.version
         if version < MACHINE_VERSION and (needed := needed_version(command)) > version:
-            fail(f"this command needs machine version {needed} and the cluster is at version {version}")
+            fail(too_new_text(earlier_error(request, version), needed, version))
         if not self._changes.rules.accepts_long_names and (refusal := long_name_refusal(request)) is not None:
             raise CommandError(refusal)
         return command
@@ -373,7 +375,10 @@ class _ScriptCalls:
         spec = find_spec(request[0])
         named = find_subcommand(spec, request[1]) if spec and spec.subcommands and len(request) > 1 else spec
         if spec is None or named is None:
-            fail("Unknown Redis command called from script")
+            fail(_UNKNOWN)
+        version = self._changes.version
+        if version < MACHINE_VERSION and (needed := ADDED_IN.get(spec.name, version)) > version:
+            fail(too_new_text(_UNKNOWN, needed, version))
         if not fits(named.arity, len(request)):
             fail("Wrong number of args calling Redis command from script")
         if "noscript" in spec.flags:

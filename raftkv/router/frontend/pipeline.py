@@ -10,6 +10,7 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Final, cast
 
+from raftkv.kv.added_commands import ADDED_IN, full_name
 from raftkv.kv.command import Command, ConnectionCommand, Kind, Spec, UserChange
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.table import parse_request, spec_of
@@ -159,7 +160,10 @@ class PipelineDispatcher:
     def _refuse_unparsed(self, connection: Connection, pending: PendingRequests, error: Exception) -> Wait | None:
         """Answer a request that did not parse. A bug in its parser closes the connection, after the earlier replies."""
         if isinstance(error, CommandError):
-            connection.reply(self.transactions.refused(connection, pending.requests[pending.position], error))
+            request = pending.requests[pending.position]
+            if pending.too_new is not None and full_name(request) in ADDED_IN:
+                error = CommandError(pending.too_new)
+            connection.reply(self.transactions.refused(connection, request, error))
         elif connection.order.idle:
             self.local.parser_failed(connection, error)
         else:

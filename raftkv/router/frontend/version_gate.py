@@ -13,12 +13,14 @@ from typing import Final
 
 from msgspec import structs
 
+from raftkv.kv.added_commands import ADDED_IN, earlier_error, full_name, too_new_text
 from raftkv.kv.command import Command, ConnectionCommand
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import in_database, needed_version, parse_request
 from raftkv.kv.commands.transactions import Revisions
 from raftkv.kv.replies import OK, CommandError, Failure, Reply
 from raftkv.kv.request_rules import REQUEST_RULES, RequestRules
+from raftkv.kv.versions import FIRST_VERSION
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.long_requests import LongRequest
@@ -66,29 +68,16 @@ class VersionGate:
             return (
                 self._wait(connection, needed, now_ms) if self._replica.versions.obstacles(needed) is None else refusal
             )
-        try:
-            command = (
-                request.parsed
-                if type(request) is LongRequest
-                else parse_request(request, database=connection.next_database)
-            )
-            if command is None:
-                return None
-            if isinstance(command, ConnectionCommand) and command.name == "watch":  # its keys go into the log with EXEC
-                command = in_database(Revisions(command.args), connection.database)
-                needed = needed_version(command)
-            else:
-                needed = request.needed_version if type(request) is LongRequest else needed_version(command)
-        except Exception:  # the caller parses the request again and reports the error
-            return None
+        command, needed = _parse(connection, request)
         if needed <= self.version:
             return None
         obstacles = self._replica.versions.obstacles(needed)
         if obstacles is not None:
-            if self._has_older_form(command):
+            if command is not None and self._has_older_form(command):
                 return None
-            return Failure("ERR", f"{_needs(needed)} and the cluster is at version {self.version}: {obstacles}")
-        return self._wait(connection, needed, now_ms)
+            text = too_new_text(earlier_error(request, self.version), needed, self.version)
+            return Failure("ERR", f"{text}: {obstacles}")
+        return None if command is None else self._wait(connection, needed, now_ms)
 
     def _wait(self, connection: Connection, needed: int, now_ms: int) -> Failure:
         """Have the connection wait for version `needed`. Return `WAIT`, or the error if that has taken too long."""
@@ -98,7 +87,8 @@ class VersionGate:
         if now_ms >= self._deadline_ms:
             return Failure(
                 "CLUSTERDOWN",
-                f"{_needs(needed)}, which this node did not reach within {self._timeout_ms / 1000:g} s; it did not happen",
+                f"this command needs machine version {needed}, which this node did not reach within "
+                f"{self._timeout_ms / 1000:g} s; it did not happen",
             )
         self.waiting[connection] = None
         return WAIT
@@ -135,8 +125,22 @@ def _size_refusal(rules: RequestRules, transaction: ClientTransaction, request: 
     return rules.transaction_refusal(transaction.size + sum(map(len, request)), transaction.sets + sets_in(request))
 
 
-def _needs(version: int) -> str:
-    return f"this command needs machine version {version}"
+def _parse(connection: Connection, request: Sequence[bytes]) -> tuple[Command | None, int]:
+    """Return the command, or None if the request is invalid, and the version that it needs."""
+    try:
+        if type(request) is LongRequest:
+            command, needed = request.parsed, request.needed_version
+        else:
+            command = parse_request(request, database=connection.next_database)
+            needed = needed_version(command)
+        if isinstance(command, ConnectionCommand) and command.name == "watch":  # its keys go into the log with EXEC
+            command = in_database(Revisions(command.args), connection.database)
+            needed = needed_version(command)
+    except Exception:  # the caller parses the request again and reports the error
+        command = None
+    if command is None:  # programs probe for a command by sending it without arguments
+        return None, ADDED_IN.get(full_name(request), FIRST_VERSION)
+    return command, needed
 
 
 def refused_in_session(command: Command, failure: Failure) -> Command | None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Container, Sequence
+from functools import partial
 from typing import Final
 
 from raftkv.kv.acl import rules
@@ -19,6 +20,8 @@ from raftkv.kv.command import CATEGORIES, ConnectionCommand, Write
 from raftkv.kv.commands.table import SPECS, find_spec, find_subcommand, spec_of
 from raftkv.kv.replies import OK, Reply, SetReply, fail
 from raftkv.router.connection import Connection, Handler
+from raftkv.router.interfaces import ReplicaInterface
+from raftkv.router.offered_commands import offered_specs
 from raftkv.router.users.control import AccessControl
 
 _MAX_PASSWORD_BITS: Final = 4096
@@ -57,16 +60,17 @@ class AclCommands:
     """The handlers of AUTH and ACL.
 
     Args:
+        replica: knows the machine version.
         access: knows the users.
         random_bytes: returns some bytes that nobody can predict.
     """
 
-    def __init__(self, access: AccessControl, random_bytes: Callable[[], bytes]) -> None:
+    def __init__(self, replica: ReplicaInterface, access: AccessControl, random_bytes: Callable[[], bytes]) -> None:
         self._access = access
         self._random_bytes = random_bytes
         directory = access.directory
         self.handlers: dict[str, Handler] = {
-            "acl|cat": _categories,
+            "acl|cat": partial(_categories, replica),
             "acl|deluser": _not_queued,
             "acl|dryrun": self._dry_run,
             "acl|genpass": self._generate_password,
@@ -138,7 +142,7 @@ def _not_queued(connection: Connection, args: Sequence[bytes]) -> Reply:
     fail("users cannot be changed inside a transaction")
 
 
-def _categories(connection: Connection, args: Sequence[bytes]) -> Reply:
+def _categories(replica: ReplicaInterface, connection: Connection, args: Sequence[bytes]) -> Reply:
     _at_most(1, args, connection)
     if not args:
         return [name.encode() for name in CATEGORIES]
@@ -146,7 +150,7 @@ def _categories(connection: Connection, args: Sequence[bytes]) -> Reply:
     if wanted not in CATEGORIES:
         fail(f"Unknown category '{printable(args[0][:128])}'")
     names: list[Reply] = []
-    for spec in SPECS.values():
+    for spec in offered_specs(replica).values():
         named = ((spec.name, spec), *((f"{spec.name}|{one.name}", one) for one in spec.subcommands))
         names += [name.encode() for name, shown in named if wanted in shown.categories]
     return names

@@ -14,6 +14,7 @@ from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.raft.types import NodeId
 from raftkv.router.connection import Connection, PendingRequests
 from raftkv.router.feature import Feature, Verdict
+from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.users.audit import MAY_BE_ADMIN
 from raftkv.router.users.commands import AclCommands, parse_change
@@ -29,6 +30,7 @@ class Users(Feature):
     """The users feature.
 
     Args:
+        replica: knows the machine version.
         access: knows the users, and logs connections in and out.
         write: issues writes, given their sizes and deadline.
         budget: is charged for long permission checks.
@@ -39,6 +41,7 @@ class Users(Feature):
 
     def __init__(
         self,
+        replica: ReplicaInterface,
         access: AccessControl,
         write: Callable[[Connection, list[Command], list[int], int], None],
         budget: LoopBudget,
@@ -48,7 +51,7 @@ class Users(Feature):
         self._write = write
         self._budget = budget
         self._guard = Guard(access, write)
-        self.handlers = AclCommands(access, random_bytes).handlers
+        self.handlers = AclCommands(replica, access, random_bytes).handlers
 
     # Requests.
 

@@ -391,6 +391,19 @@ def test_info_of_a_node_without_a_leader() -> None:
     assert harness.do("ROLE") == [[b"slave", b"", 0, b"connect", -1]]
 
 
+def test_info_counts_the_seconds_without_a_leader() -> None:
+    harness = RouterHarness()
+    harness.change(Role.FOLLOWER, None, 4)
+    harness.pass_time(100)
+    harness.facts = NodeFacts(monotonic_ms=harness.now_ms + 7_000)
+    fields = info(harness, "replication")
+    assert (fields["master_link_down_since_seconds"], fields["master_last_io_seconds_ago"]) == ("7", "-1")
+    harness.facts = FACTS
+    harness.follow("n2", 4)
+    fields = info(harness, "replication")
+    assert ("master_link_down_since_seconds" in fields, fields["master_last_io_seconds_ago"]) == (False, "0")
+
+
 def finish_count(harness: RouterHarness) -> None:
     """The count that is under way comes to its end."""
     command, done = harness.replica.slow.pop()

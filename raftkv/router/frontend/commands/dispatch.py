@@ -23,7 +23,7 @@ from raftkv.router.feature import help_lines
 from raftkv.router.frontend.commands.backup import backup_handlers
 from raftkv.router.frontend.commands.client import ClientCommands, set_name
 from raftkv.router.frontend.commands.cluster import ClusterView
-from raftkv.router.frontend.commands.command import CATALOGUE
+from raftkv.router.frontend.commands.command import catalogue
 from raftkv.router.frontend.commands.config import Configuration
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.emulation import NO_CLUSTER, asks_for_members, hides_cluster, redis_version
@@ -41,6 +41,7 @@ from raftkv.router.frontend.commands.shard import shard_handlers
 from raftkv.router.frontend.commands.slowlog import SlowLogCommands
 from raftkv.router.frontend.delayed_replies import wait_arguments
 from raftkv.router.interfaces import NodeFacts
+from raftkv.router.offered_commands import offered_specs
 from raftkv.router.shards.map_readers import MAP_COMMANDS, MapReaders
 from raftkv.router.shards.requests import NATIVE
 from raftkv.slots import HOME
@@ -75,7 +76,7 @@ class LocalCommands:
             **ClusterView(context.replica, context.facts, context.shards, context.sentinel.last_leader).handlers,
             **backup_handlers(context.operations, context.shards),
             **shard_handlers(context, self._map_readers),
-            **CATALOGUE,
+            **catalogue(context.replica),
             **context.scripts.handlers,
             **context.pubsub.handlers,
             **context.sentinel.handlers,
@@ -132,7 +133,9 @@ class LocalCommands:
             fail(NO_CLUSTER)
         if name in MAP_COMMANDS:
             self._map_readers.record(connection, name)
-        return help_lines(spec) if name.endswith("|help") else self._commands[name](connection, args[1:])
+        if name.endswith("|help"):
+            return help_lines(offered_specs(self._replica)[spec.name])
+        return self._commands[name](connection, args[1:])
 
     def _ping(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         if len(args) > 1:
@@ -207,6 +210,7 @@ class LocalCommands:
             self._statistics,
             self._delayed.keys.fields,
             self.rates,
+            self._sentinel.lost_ms,
             self._sentinel.info if connection.at_sentinel else None,
         )
         return Verbatim(text.encode())

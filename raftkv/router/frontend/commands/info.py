@@ -2,7 +2,8 @@
 
 The leader appears as a master with its connected followers as replicas, and any other node as a replica of the leader.
 With `followers_as_masters`, every node appears as a master.
-Offsets are log indexes. A field for which this node has no true value is omitted. The number of keys comes from the
+Offsets are log indexes. A field for which this node has no true value is omitted, except that the replication
+section has all of Redis's fields. The number of keys comes from the
 last background count (`router.frontend.key_count`).
 
 `cluster_enabled` is 1 where CLUSTER works: cluster clients require it, and other clients ignore it. `redis_mode` and
@@ -151,6 +152,7 @@ def info_text(
     statistics: CommandStatistics,
     keys: dict[str, str],
     rates: Rates,
+    leader_lost_ms: int | None,
     sentinel: Callable[[], Fields] | None,
 ) -> str:
     """Return the sections `names` of INFO, or the default ones. Unknown names are ignored. `keys` is the keyspace
@@ -162,7 +164,7 @@ def info_text(
         "memory": lambda: _memory(facts, replica),
         "persistence": lambda: _persistence(facts),
         "stats": lambda: chain(_stats(facts, counts, since, sum(errors.values())), rates.fields(facts)),
-        "replication": lambda: _replication(replica, facts),
+        "replication": lambda: _replication(replica, facts, leader_lost_ms),
         "cpu": lambda: _cpu(facts),
         "modules": lambda: iter(()),
         "commandstats": statistics.fields,
@@ -275,22 +277,39 @@ def _stats(facts: NodeFacts, counts: Counts, since: Since, errors: int) -> Field
     yield "total_error_replies", errors
 
 
-def _replication(replica: ReplicaInterface, facts: NodeFacts) -> Fields:
+def _link_to_leader(replica: ReplicaInterface, facts: NodeFacts, lost_ms: int | None) -> Fields:
+    """Monitoring agents expect the fields that Redis adds while the link is down, and during a synchronization."""
+    leader = leader_facts(replica, facts)
+    last_io_seconds = 0 if leader.connected else -1  # a leader sends heartbeats, and a silent one is replaced
+    yield "master_host", leader.client_host
+    yield "master_port", leader.client_port
+    yield "master_link_status", "up" if leader.connected else "down"
+    yield "master_last_io_seconds_ago", last_io_seconds
+    yield "master_sync_in_progress", 0 if facts.quarantined is None else 1
+    yield "slave_read_repl_offset", replica.applied_index
+    yield "slave_repl_offset", replica.applied_index
+    if facts.quarantined is not None:  # as in Redis before it knows the size
+        yield "master_sync_total_bytes", -1
+        yield "master_sync_read_bytes", 0
+        yield "master_sync_left_bytes", -1
+        yield "master_sync_perc", "0.00"
+        yield "master_sync_last_io_seconds_ago", last_io_seconds
+    if not leader.connected:
+        yield "master_link_down_since_seconds", 0 if lost_ms is None else max(facts.monotonic_ms - lost_ms, 0) // 1000
+
+
+def _replication(replica: ReplicaInterface, facts: NodeFacts, leader_lost_ms: int | None) -> Fields:
     offset = replica.applied_index
     peers = connected_peers(facts)
     leading = appears_as_master(replica, facts)
     if leading:
         yield "role", "master"
     else:
-        leader = leader_facts(replica, facts)
         yield "role", "slave"
-        yield "master_host", leader.client_host
-        yield "master_port", leader.client_port
-        yield "master_link_status", "up" if leader.connected else "down"
-        yield "master_sync_in_progress", 0 if facts.quarantined is None else 1
-        yield "slave_repl_offset", offset
+        yield from _link_to_leader(replica, facts, leader_lost_ms)
         yield "slave_priority", 100
         yield "slave_read_only", 0
+        yield "replica_announced", 1
     yield "connected_slaves", len(peers) if leading else 0
     for number, peer in enumerate(peers if leading else ()):
         lag = 0 if peer.offset >= offset else 1
@@ -303,6 +322,8 @@ def _replication(replica: ReplicaInterface, facts: NodeFacts) -> Fields:
     yield "master_replid2", _NO_ID
     yield "master_repl_offset", offset
     yield "second_repl_offset", -1
+    for field in ("active", "size", "first_byte_offset", "histlen"):  # followers catch up from the log instead
+        yield f"repl_backlog_{field}", 0
 
 
 def _cpu(facts: NodeFacts) -> Fields:

@@ -65,7 +65,8 @@ class Sentinel:
         self._leader: NodeId | None = None
         """The leader at the last tick, if this node could reach it."""
         self._announced: PeerFacts | None = None
-        self._lost_ms: int | None = None
+        self.lost_ms: int | None = None
+        """Since when this node has had no leader that it can reach."""
         self._waiting: dict[Connection, None] = {}
         self.handlers: dict[str, Handler] = {
             "sentinel|ckquorum": self._check_quorum,
@@ -84,7 +85,7 @@ class Sentinel:
     def must_wait(self, connection: Connection, now_ms: int) -> bool:
         """Return whether the connection's SENTINEL command waits for an election. If so, a later tick wakes it."""
         self._observe(now_ms)
-        if self._lost_ms is None or now_ms - self._lost_ms >= ELECTION_WAIT_MS:
+        if self.lost_ms is None or now_ms - self.lost_ms >= ELECTION_WAIT_MS:
             return False
         self._waiting[connection] = None
         return True
@@ -100,15 +101,15 @@ class Sentinel:
 
     def last_leader(self, now_ms: int) -> tuple[PeerFacts | None, bool]:
         """Return the last master, and whether it was lost so recently that an election is probably running."""
-        return self._announced, self._lost_ms is None or now_ms - self._lost_ms < ELECTION_WAIT_MS
+        return self._announced, self.lost_ms is None or now_ms - self.lost_ms < ELECTION_WAIT_MS
 
     def _observe(self, now_ms: int) -> None:
         facts = None if self._replica.leader is None else self._facts()
         master = None if facts is None else self._master(facts)
         if facts is None or master is None:
-            self._leader, self._lost_ms = None, now_ms if self._lost_ms is None else self._lost_ms
+            self._leader, self.lost_ms = None, now_ms if self.lost_ms is None else self.lost_ms
             return
-        old, self._announced, self._leader, self._lost_ms = self._announced, master, self._replica.leader, None
+        old, self._announced, self._leader, self.lost_ms = self._announced, master, self._replica.leader, None
         if old is not None and (old.client_host, old.client_port) != (master.client_host, master.client_port):
             addresses = f"{old.client_host} {old.client_port} {master.client_host} {master.client_port}"
             self._announce([(SWITCH_MASTER, f"{facts.cluster_name} {addresses}".encode())])
