@@ -1,4 +1,4 @@
-"""Graceful shutdown: refuse new requests, answer those in flight, and transfer leadership.
+"""Graceful shutdown: turn new requests away, answer those in flight, and transfer leadership.
 
 The node keeps running meanwhile. The runtime closes the sockets and the storage afterwards.
 """
@@ -47,16 +47,20 @@ class GracefulShutdown:
             self._started_ms = self._next_transfer_ms = now_ms
         elapsed_ms = now_ms - self._started_ms
         self._runtime.submit_requests()
-        drained = self._router.drain()
+        drained = self._router.drain(elapsed_ms)
         self._driver.wake()
+        # Sentinel clients can reconnect only to the next leader, so they must not wait for other clients.
+        is_transfer_due = drained or self._router.front_end.is_lingering or elapsed_ms > TRANSFER_AFTER_MS
         if elapsed_ms >= DRAIN_TIMEOUT_MS:
             self._end_drain(now_ms, elapsed_ms, drained=drained)
         elif not self._can_transfer():
             self.finished = drained
-        elif (drained or elapsed_ms > TRANSFER_AFTER_MS) and now_ms >= self._next_transfer_ms:
+        elif is_transfer_due and now_ms >= self._next_transfer_ms:
             self._next_transfer_ms = now_ms + TRANSFER_RETRY_MS
             with contextlib.suppress(Refused, InvalidRequest):
                 self._replica.transfer_leadership(None)
+        if self.finished:
+            self._router.front_end.stop_serving()
 
     def _end_drain(self, now_ms: int, elapsed_ms: int, *, drained: bool) -> None:
         """Refuse what still waits, and finish once the writes in the log have been answered, or will not be soon."""

@@ -126,12 +126,14 @@ class Connection:
         "has_asked_map",
         "has_asked_role",
         "has_overdraft",
+        "has_sent_hello",
         "has_xinfo",
         "held_since_ms",
         "id",
         "in_flight",
         "in_flight_bytes",
         "is_native",
+        "is_pipelining",
         "library",
         "library_version",
         "logged_index",
@@ -171,6 +173,7 @@ class Connection:
         self.at_sentinel = False  # it came to the Sentinel address
         self.user: bytes | None = DEFAULT  # None until the client has logged in
         self.guarded = False  # its requests are checked against its user's permissions
+        self.has_sent_hello = False
         self.has_asked_role = False
         self.has_asked_map = False  # it knows about slots, and so follows redirects
         self.is_native = False  # it has sent a RAFTKV.* command, so a follower does not redirect it to the leader
@@ -207,6 +210,7 @@ class Connection:
         self.order = RequestOrder(reply_window)
         self.in_flight = 0  # submitted, and the reply not yet delivered
         self.in_flight_bytes = 0  # the memory that they are charged
+        self.is_pipelining = False  # the latest request off the fast path was not the only one in flight
         self.backlog: list[PendingRequests] = []
         self.arrivals: deque[Arrival] = deque()  # for the command statistics
         self.pushes: list[tuple[int, Pushes | Simple]] = []  # each with the ticket that it precedes
@@ -394,6 +398,10 @@ class Connection:
     def has_reply(self, ticket: int) -> bool:
         """Return whether the request with `ticket`, whose reply has not been delivered, has been answered."""
         return self._slots[ticket - self._base] is not _PENDING
+
+    def holds_reply(self, reply: Reply) -> bool:
+        """Return whether this very `reply` waits to be delivered."""
+        return any(slot is reply for slot in self._slots)
 
     def reserve(self, count: int) -> int:
         """Reserve `count` reply slots, and return the first ticket. The caller reports the requests to `order`."""

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from raftkv.events import EventLogger
-from raftkv.router.frontend.front_end import STOPPING
+from raftkv.router.frontend.stopping import STOPPING
 from raftkv.router.overload.limits import SWEEP_MS
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections

@@ -50,7 +50,7 @@ def the_autopilot_transfers_leadership_at_once(patch: pytest.MonkeyPatch) -> Non
 def a_stopping_node_does_not_wait_for_requests(patch: pytest.MonkeyPatch) -> None:
     """A graceful shutdown refuses new requests, but does not wait for those in flight."""
     drain = FrontEnd.drain
-    patch.setattr(FrontEnd, "drain", lambda front_end: drain(front_end) or True)
+    patch.setattr(FrontEnd, "drain", lambda front_end, elapsed_ms: drain(front_end, elapsed_ms) or True)
 
 
 @plant("shutdown-transfers", by=simulated(SHUTDOWNS, "shutdown transfers"))

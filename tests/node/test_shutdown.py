@@ -1,10 +1,12 @@
 """A stopping node answers the requests that it has accepted."""
 
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 from raftkv.kv.replies import OK
 from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, GracefulShutdown
-from raftkv.router.frontend.front_end import STOPPING
+from raftkv.raft import Role
+from raftkv.router.frontend.stopping import STOPPING
 from tests.router.harness import RouterHarness
 
 CLIENTS = range(2, 12)
@@ -34,3 +36,24 @@ def test_writes_continue_for_the_whole_drain_and_the_rest_is_refused():
 
 def test_a_hung_disk_does_not_prolong_the_drain():
     assert stop(commits=False) == ([[]] + [[STOPPING]] * 9, DRAIN_TIMEOUT_MS + 250)
+
+
+def test_a_leader_does_not_delay_its_transfer_for_a_pipeline_that_continues():
+    harness = RouterHarness()
+    harness.lead()
+    harness.do("INCR n")
+    replica = Mock(raft=Mock(role=Role.LEADER, view=Mock(voting=["n2"])))
+    shutdown = GracefulShutdown(Mock(), Mock(monotonic_ms=lambda: harness.now_ms), replica, harness.router)
+    shutdown.poll()
+    replica.transfer_leadership.assert_not_called()
+    harness.do("INCR n")
+    shutdown.poll()
+    replica.transfer_leadership.assert_called_once()
+
+
+def test_a_write_that_is_still_arriving_after_the_drain_is_refused():
+    harness = RouterHarness()
+    harness.lead()
+    harness.router.open(2, "", SimpleNamespace(input_bytes=1))
+    GracefulShutdown(Mock(), Mock(monotonic_ms=lambda: harness.now_ms), Mock(), harness.router).poll()
+    assert harness.do("INCR n", connection=2) == [STOPPING]

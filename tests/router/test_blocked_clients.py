@@ -11,7 +11,7 @@ from raftkv.kv.commands.sessions import GAP, NO_SESSION
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply, Simple
 from raftkv.router.frontend.blocked_clients import UNBLOCKED
-from raftkv.router.frontend.front_end import STOPPING
+from raftkv.router.frontend.stopping import STOPPING
 from raftkv.router.overload.control import OVERLOADED
 from raftkv.router.replicated.requests import REBUILDING
 from tests.router.blocking_node import OTHER_SESSION, Node, added, in_session, numbered
@@ -308,7 +308,10 @@ def test_an_element_is_not_taken_for_a_client_who_has_ended(node: Node) -> None:
 
 
 def test_a_node_that_stops_lets_nobody_wait(node: Node) -> None:
-    """Who waits is told to ask another node; an attempt under way is answered first."""
+    """raftkv's clients, which send HELLO, are sent to another node. An attempt in flight is answered first."""
+    for connection in (1, 2, 3):
+        node.run("HELLO 2", connection=connection)
+    node.replies.clear()
     node.run("BLPOP q 0")
     node.run("BLPOP r 0", connection=2)
     node.ask("BLPOP p 0", connection=3)

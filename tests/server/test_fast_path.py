@@ -206,3 +206,20 @@ def test_a_part_of_a_request_is_not_one(begun: bytes) -> None:
         assert sink.asked == 0
 
     asyncio.run(main())
+
+
+def test_both_paths_count_the_input_that_precedes_a_request() -> None:
+    """A stopping node uses it to recognize the rest of a long pipeline."""
+
+    async def main() -> None:
+        sink = Sink(None)
+        client, _ = attach(make(sink))
+        one = request(b"ECHO", b"x")
+        client.data_received(one)
+        client.data_received(one * 2)
+        for answered in (3, 1):
+            sink.release(1, answered, echo)
+            client.data_received(one)
+            assert client.preceding_bytes == answered * len(one)
+
+    asyncio.run(main())

@@ -7,7 +7,7 @@ import pytest
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK
 from raftkv.router.consistency import Ack, Safety
-from raftkv.router.frontend.front_end import STOPPING
+from raftkv.router.frontend.stopping import STOPPING
 from raftkv.router.overload.limits import IDLE_SWEEPS
 from raftkv.server.client_connection import INPUT_LIMIT_REACHED
 from tests.server.listeners import attach, make, request

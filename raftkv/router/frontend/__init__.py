@@ -16,6 +16,7 @@
     transaction_quota.py  makes large transactions wait for memory
     exec_reply.py         executes a transaction's local commands, in slices
     blocked_clients.py    BLPOP, XREAD BLOCK and the like
+    stopping.py           closes, serves or refuses the clients of a stopping node
     local_dispatch.py     executes local commands
     publish_barrier.py    makes PUBLISH wait for the writes that were acknowledged before it
     commands/             the handlers of local commands

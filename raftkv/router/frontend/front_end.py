@@ -26,6 +26,7 @@ from raftkv.router.frontend.fast_path import FastPath
 from raftkv.router.frontend.issuer import Issuer
 from raftkv.router.frontend.pipeline import PipelineDispatcher
 from raftkv.router.frontend.publish_barrier import PublishBarrier
+from raftkv.router.frontend.stopping import STOPPING, Stopping
 from raftkv.router.frontend.version_gate import VersionGate
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.long_requests import MAX_INLINE_ARGUMENTS, LongRequest
@@ -36,8 +37,6 @@ from raftkv.router.overload.loop_budget import LoopBudget
 from raftkv.router.overload.reply_window import ReplyWindow, returns_values
 from raftkv.router.replicated.requests import REBUILDING, ReplicatedRequests
 from raftkv.router.slow_log import abbreviated
-
-STOPPING: Final = Failure("CLUSTERDOWN", "this node is stopping; ask another node")
 
 _NAME_BYTES: Final = 64
 """The longest command name kept for CLIENT LIST. No real name is this long."""
@@ -103,7 +102,7 @@ class FrontEnd:
         self.dispatcher = dispatcher
         self._barrier = barrier
         self._wake = wake
-        self._stopping = False
+        self._stopping: Stopping | None = None
         self._held_bytes = 0  # by all transactions, at the last tick
         self.on_large_request: Callable[[], None] = lambda: None
         """Called while a very large request or transaction arrives."""
@@ -134,9 +133,12 @@ class FrontEnd:
         connection = self.connections.by_id.get(connection_id)
         if connection is None or connection.closing or connection.closed:
             return
+        if self._stopping is not None and not self._stopping.accepts(connection, requests):
+            return
         if self._monitors.watching:
             self._monitors.show(connection, requests)
         connection.command = requests[-1][0][:_NAME_BYTES]
+        connection.is_pipelining = connection.in_flight > 0 or len(requests) > 1
         connection.leave_fast_path()
         if self._settings.emulates_redis and any(request[0].lower() == b"xinfo" for request in requests):
             connection.has_xinfo = True
@@ -178,14 +180,13 @@ class FrontEnd:
                 connection.order.request_arrived()
                 connection.mark_dirty()
             return
-        wait = self.dispatcher.dispatch(connection, pending, self._refusal or refusal, now_ms)
+        wait = self.dispatcher.dispatch(connection, pending, self._refusal(connection) or refusal, now_ms)
         if wait is not None and not connection.closing:
             connection.backlog.append(pending)
 
-    @property
-    def _refusal(self) -> Failure | None:
-        """The error for all reads and writes, if this node cannot serve any."""
-        if self._stopping:
+    def _refusal(self, connection: Connection) -> Failure | None:
+        """Return the error for all reads and writes of `connection`, if this node cannot serve any."""
+        if self._stopping is not None and not self._stopping.serves(connection):
             return STOPPING
         return None if self._replica.ready_to_serve else REBUILDING
 
@@ -196,7 +197,8 @@ class FrontEnd:
             if not connection.timed_out:  # the timeout starts when the previous request is answered
                 pending.deadline_ms = now_ms + self._settings.timeout_ms
             late = self._requests.unsent if pending.deadline_ms <= now_ms else None
-            wait = self.dispatcher.dispatch(connection, pending, self._refusal or pending.refusal or late, now_ms)
+            refusal = self._refusal(connection) or pending.refusal or late
+            wait = self.dispatcher.dispatch(connection, pending, refusal, now_ms)
             if wait is not None:
                 return
             connection.backlog.pop(0)
@@ -276,7 +278,6 @@ class FrontEnd:
 
     def _deliver(self, connection: Connection, now_ms: int) -> None:
         replies, size = connection.deliverable()
-        close = connection.closing
         self.overload.release(len(replies), size)
         self.statistics.answered(connection, replies, now_ms)
         if connection.has_xinfo:
@@ -284,6 +285,9 @@ class FrontEnd:
             connection.has_xinfo = connection.in_flight > 0 or connection.transaction.items is not None
         if connection.tracks:
             self._tracking.delivering(connection)
+        if self._stopping is not None:
+            self._stopping.delivering(connection, replies)
+        close = connection.closing
         pushes = connection.take_pushes(replies) if connection.pushes else 0
         if replies or close:
             self.connections.send_replies(connection, replies, close, pushes)
@@ -431,14 +435,29 @@ class FrontEnd:
         self._requests.writes.fail_queued(STOPPING)
         self._requests.reads.fail_all(STOPPING)
 
-    def drain(self) -> bool:
-        """Refuse new reads and writes, for a graceful shutdown. Return True once all replies have been delivered."""
-        first, self._stopping = not self._stopping, True
-        if first:
+    @property
+    def is_lingering(self) -> bool:
+        """Whether a drain is prolonged for requests that come after its start."""
+        return self._stopping is not None and self._stopping.is_lingering
+
+    def stop_serving(self) -> None:
+        """Execute no further reads and writes after a drain, because nothing would wait for their replies."""
+        if self._stopping is not None:
+            self._stopping.stop_serving()
+
+    def drain(self, elapsed_ms: int = 0) -> bool:
+        """Advance a graceful shutdown that began `elapsed_ms` ago. Return True once all replies have been delivered."""
+        first = self._stopping is None
+        if self._stopping is None:
+            self._stopping = Stopping(self.connections.by_id.values(), self.overload.departures.socket_of)
             self.delayed.release()
             self.blocked.refusal = STOPPING
             self.blocked.end_all(STOPPING)
-        self._requests.fail_hopeless(STOPPING, writes=first)
+        self._stopping.poll(elapsed_ms)
+        if (first and self._replica.leader is None) or self.overload.has_backlog():
+            self._stopping.stop_serving()
+        if first or not self._stopping.is_lingering:  # meanwhile, reads must outlast the leadership transfer
+            self._requests.fail_hopeless(STOPPING, writes=first)
         for connection in filter(lambda connection: connection.output_full, self.connections.by_id.values()):
             connection.mark_dirty()
-        return self.overload.commands == 0 and not self._requests.writes.awaited
+        return self.overload.commands == 0 and not (self._requests.writes.awaited or self._stopping.awaits_workers)

@@ -56,6 +56,8 @@ class ClientSocket(Protocol):
 
     input_bytes: int
     """The input that has been read and not submitted."""
+    preceding_bytes: int
+    """The input before the latest read, back to the last read that found the connection idle."""
 
     def has_hung_up(self) -> bool:
         """Return whether the client has closed its sending side, even if the server has not read that far."""
@@ -98,6 +100,10 @@ class Departures:
     def opened(self, sender: int, socket: ClientSocket) -> None:
         """Note the socket of a new connection."""
         self._sockets[sender] = socket
+
+    def socket_of(self, sender: int) -> ClientSocket | None:
+        """Return the socket of a connection, if it has one."""
+        return self._sockets.get(sender)
 
     # Requests that wait in their sockets.
 

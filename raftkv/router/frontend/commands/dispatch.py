@@ -259,6 +259,7 @@ class LocalCommands:
                 code="NOAUTH",
             )
         connection.protocol = protocol
+        connection.has_sent_hello = True
         reply: dict[Reply, Reply] = {
             b"server": b"redis",
             b"version": redis_version(emulates_redis=self._first_facts.emulates_redis).encode(),

@@ -1,0 +1,127 @@
+"""A stopping node closes the connections of Redis clients between their pipelines, and refuses raftkv's own clients."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.kv.replies import OK, Simple
+from raftkv.router.frontend.stopping import FINISH_MS, STOPPING, WRITE_BUFFER_BYTES
+from tests.router.harness import RouterHarness
+
+
+def leader():
+    node = RouterHarness()
+    node.lead()
+    return node
+
+
+def settle(node, *requests, connection=1):
+    """Return the connection's replies, and whether it has been closed."""
+    node.ask(*requests, connection=connection)
+    for _ in range(4):
+        node.flush()
+        node.confirm()
+        node.commit()
+    return node.replies.pop(connection, []), any(close for one, _, _, close in node.deliveries if one == connection)
+
+
+@pytest.mark.parametrize("request_", ["BRPOP q 0", "BLMOVE q r LEFT RIGHT 0", "XREAD BLOCK 0 STREAMS s $"])
+def test_a_blocked_client_is_disconnected(request_):
+    node = leader()
+    settle(node, request_)
+    node.router.drain()
+    assert settle(node) == ([], True)
+    assert node.router.drain()
+
+
+@pytest.mark.parametrize("requests", [["INCR n"], ["GET n"], ["PUBLISH c m", "INCR n"], ["MULTI", "INCR n", "EXEC"]])
+def test_a_new_pipeline_closes_its_connection_without_any_effect(requests):
+    node = leader()
+    node.router.open(2, "")
+    settle(node, "SUBSCRIBE c", connection=2)
+    node.router.drain()
+    assert settle(node, *requests) == ([], True)
+    assert (node.replica.log, node.answers(2)) == ([], [])
+
+
+def test_local_commands_are_still_answered():
+    node = leader()
+    node.router.drain()
+    assert settle(node, "PING", "PUBLISH c m") == ([Simple("PONG"), 0], False)
+
+
+def test_a_pipeline_in_flight_is_finished():
+    node = leader()
+    node.do("INCR n", "GET n")
+    node.router.drain()
+    assert settle(node, "INCR n") == ([1, b"1", 2], False)
+    assert settle(node, "INCR n") == ([], True)
+
+
+def test_a_pipeline_that_takes_too_long_is_refused_and_not_closed():
+    node = leader()
+    node.do("INCR n")
+    node.router.drain(FINISH_MS)
+    assert settle(node, "INCR n") == ([1, STOPPING], False)
+    assert settle(node, "INCR n") == ([STOPPING], False)
+
+
+def test_a_wait_at_the_end_of_a_pipeline_gets_the_error():
+    node = leader()
+    assert settle(node, "INCR n", "BRPOP q 0") == ([1], False)
+    node.router.drain()
+    assert settle(node) == ([STOPPING], False)
+
+
+def test_nothing_is_served_after_a_refusal():
+    node = leader()
+    settle(node, "BRPOP q 0", "INCR n")
+    node.router.drain()
+    assert settle(node) == ([STOPPING, STOPPING], False)
+
+
+@pytest.mark.parametrize(("input_bytes", "preceding_bytes"), [(1, 0), (0, WRITE_BUFFER_BYTES)])
+def test_an_idle_connection_is_served_if_its_pipeline_may_continue(input_bytes, preceding_bytes):
+    node = leader()
+    node.router.open(2, "", SimpleNamespace(input_bytes=input_bytes, preceding_bytes=preceding_bytes))
+    node.router.drain()
+    assert settle(node, "INCR n", connection=2) == ([1], False)
+
+
+@pytest.mark.parametrize("greeting", ["HELLO 2", "HELLO 3", "RAFTKV.READ"])
+@pytest.mark.parametrize("request_", ["INCR n", "BRPOP q 0"])
+def test_raftkvs_clients_keep_their_definite_error(greeting, request_):
+    node = leader()
+    settle(node, greeting)
+    node.router.drain()
+    assert settle(node, request_) == ([STOPPING], False)
+
+
+def test_ioredis_is_disconnected_after_the_requests_in_flight():
+    node = leader()
+    settle(node, "HELLO 3", "CLIENT SETINFO LIB-NAME ioredis")
+    node.do("INCR n")
+    node.router.drain()
+    node.do("INCR n")
+    assert settle(node, "PING") == ([1], True)
+    assert len(node.replica.log) == 1
+
+
+def with_popped_job():
+    node = leader()
+    node.router.open(2, "")
+    settle(node, "LPUSH q job", connection=2)
+    assert settle(node, "BRPOP q 0") == ([[b"q", b"job"]], False)
+    return node
+
+
+def test_a_worker_can_record_the_job_that_it_has_just_popped():
+    node = with_popped_job()
+    assert not node.router.drain()
+    assert settle(node, "SET unacked job", connection=2) == ([OK], False)
+    assert settle(node, "BRPOP q 0") == ([], True)
+    assert node.router.drain()
+
+
+def test_a_long_job_does_not_hold_up_the_stop():
+    assert with_popped_job().router.drain(FINISH_MS // 2)
