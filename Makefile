@@ -26,6 +26,7 @@ PARTS ?= compose chart manifest systemd
 LOWEST :=
 # A file with the versions to install, such as .ci/constraints.txt. Without one, the newest are installed.
 CONSTRAINTS ?=
+export NODE_PATH ?= $(CURDIR)/build/node/node_modules
 BASE ?= HEAD
 BASE_TREE := $(CURDIR)/build/base
 TORTURE_FIRST ?= $(shell date +%s)
@@ -36,6 +37,7 @@ DEPENDENCIES := $(VENV)/dependencies.stamp
 INSTALLED := $(VENV)/installed-$(LIST).stamp
 DEVELOPMENT := $(VENV)/development.stamp
 SITE_TOOLS := $(VENV)/site.stamp
+NODE_PACKAGES := build/node/installed.stamp
 COMPILED := $(VENV)/compiled-tests.stamp
 
 PIP := $(BIN)/python -m pip install --quiet
@@ -46,17 +48,19 @@ PYTEST := $(BIN)/python -m pytest --dist worksteal
 # $(call setting,SECTION,KEY) prints a value from setup.cfg.
 setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser(); c.read("setup.cfg"); print(c["$1"]["$2"])'
 
-.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released test-deploy lint docs site simulate explore sweep mutants chaos fuzz torture bench against clean
+.PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released test-deploy node-packages drills lint docs site simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
 	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
 	@echo "make test         the quick tests; PYTEST_ARGS='-k name' selects some"
 	@echo "make test-slow    the slow tests: simulator seeds, clusters of real processes (also: make storms)"
 	@echo "make test-repeat  the slow tests changed since BASE=HEAD, REPEATS=10 times beside a CPU load"
-	@echo "make test-all     every test, with all of its cases and random examples"
+	@echo "make test-all     every test but the drills, with all of its cases and random examples"
 	@echo "make test-lowest  the quick and slow tests with the lowest allowed versions of the dependencies"
 	@echo "make test-released  each release's examples, guides and public tests on this code; RELEASES=latest or 0.2.0 for one"
 	@echo "make test-deploy  build the image and run the deployment guide's commands, as root; PARTS=chart selects one part"
+	@echo "make drills       follow each runbook while real programs run; needs haproxy and npm"
+	@echo "make node-packages  install the JavaScript clients of the tests and benchmarks into build/node"
 	@echo "make lint         ruff, import-linter, the conventions, and mypy --strict on the source"
 	@echo "make docs         regenerate the reference pages in docs/reference"
 	@echo "make site         build the manual as a website with search, in build/site"
@@ -114,6 +118,13 @@ $(COMPILED): | $(DEVELOPMENT)
 	@printf '%s\n' tests/[a-z]*/ | xargs -P 2 -n 10 $(BIN)/python -m pytest --collect-only -p no:cacheprovider > /dev/null 2>&1 || true
 	@touch $@
 
+$(NODE_PACKAGES): .ci/package.json .ci/package-lock.json
+	mkdir -p $(@D) && cp $^ $(@D)
+	cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund
+	@touch $@
+
+node-packages: $(NODE_PACKAGES)
+
 install: $(INSTALLED) $(DEVELOPMENT)
 
 demo: $(INSTALLED)
@@ -132,7 +143,7 @@ test-repeat: install
 
 # At full scale some tests need a minute of CPU time, which exceeds the usual timeout on a machine that they share.
 test-all: install $(COMPILED)
-	TEST_SCALE=1 $(PYTEST) -n $(TESTERS) --timeout 900 $(PYTEST_ARGS)
+	TEST_SCALE=1 $(PYTEST) -n $(TESTERS) --timeout 900 --ignore tests/drills $(PYTEST_ARGS)
 
 test-lowest:
 	$(MAKE) test test-slow VENV=build/lowest LOWEST=1
@@ -148,6 +159,11 @@ test-deploy: install
 		IMAGE_STORE=$$(podman info --format '{{.Store.GraphRoot}}') unshare --net --mount --pid --mount-proc --kill-child \
 			bash -c '"$$@"; exit' init $(BIN)/python -m pytest -xs --timeout 1800 tests/deploy/live/run_$$part.py $(PYTEST_ARGS) || exit; \
 	done
+
+# One at a time, because each runs about twenty processes.
+drills: install node-packages
+	@command -v haproxy > /dev/null || { echo "the drills need haproxy on the PATH" >&2; exit 1; }
+	REQUIRE_NODE_PACKAGES=1 $(BIN)/python -m pytest -v tests/drills $(PYTEST_ARGS)
 
 # test_typing.py checks the types that users of the clients see.
 lint: install

@@ -7,13 +7,14 @@ PACKAGES = {
     r"redis-cli|redis-benchmark": "redis-tools",
     r"\betcd(ctl|-server| is not| not found)": "etcd-server etcd-client",
     r"zookeeper": "zookeeper",
+    r"haproxy": "haproxy",
     r"promtool": "prometheus",
     r"Chromium": "chromium",
     r"systemd is not": "systemd",
 }
 """The Debian packages for a pattern in a reason."""
 OTHER_STEPS = {
-    r"NODE_PATH": "npm install bullmq ioredis redis @valkey/valkey-glide, and set NODE_PATH",
+    r"NODE_PATH": "make node-packages",
     r"RUEIDIS_DIR": "install Go, and set RUEIDIS_DIR to a clone of redis/rueidis",
     r"actionlint": "install actionlint",
     r"'arq'": "pip install --no-deps arq",

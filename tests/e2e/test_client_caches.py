@@ -18,6 +18,7 @@ from redis.cache import CacheConfig
 import raftkv
 from raftkv.fs.sources import check_nodes
 from raftkv.testing import Cluster
+from tests.javascript import require_package
 from tests.waiting import run_program, wait_until
 
 PROGRAMS = Path(__file__).with_name("programs")
@@ -64,8 +65,7 @@ def caching_client(request, tmp_path):
     if request.param == "redis-py":
         return redis_py
     if request.param == "node-redis":
-        if not shutil.which("node") or run_program(["node", "-e", "require.resolve('redis')"], check=False).returncode:
-            pytest.skip("the npm package redis is not in NODE_PATH")
+        require_package("redis")
         return lambda node: other_language("node", PROGRAMS / "caching_client.js", address_of(node))
     program = build_with_rueidis("caching_client", tmp_path)
     return lambda node: other_language(program, address_of(node))

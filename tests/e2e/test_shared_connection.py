@@ -1,19 +1,19 @@
 """ioredis and node-redis, with their defaults, share one connection among 50 handlers while the leader is killed.
 
-They are found through NODE_PATH: `npm install ioredis redis`.
+They are found through NODE_PATH: `make node-packages`.
 """
 
 import json
-import shutil
 import subprocess
 from collections import Counter
 from pathlib import Path
 
 import pytest
 
-from tests.waiting import DEADLINE_SECONDS, run_program
+from tests.javascript import require_package
+from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = [pytest.mark.long, pytest.mark.sample(1)]
 
 PROGRAM = Path(__file__).parent / "programs" / "shared_connection.js"
 PATIENT = ("--request-timeout-ms", "30000")
@@ -21,9 +21,7 @@ PATIENT = ("--request-timeout-ms", "30000")
 
 @pytest.fixture(params=["ioredis", "redis"])
 def package(request):
-    resolve = ["node", "-e", f"require.resolve('{request.param}')"]
-    if not shutil.which("node") or run_program(resolve, check=False).returncode:
-        pytest.skip(f"the npm package {request.param} is not in NODE_PATH")
+    require_package(request.param)
     return request.param
 
 

@@ -1,6 +1,6 @@
 """Other projects' cluster clients keep writing through a split, a leadership transfer and the death of a leader.
 
-The JavaScript clients are found through NODE_PATH: `npm install ioredis redis @valkey/valkey-glide`.
+The JavaScript clients are found through NODE_PATH: `make node-packages`.
 """
 
 import shutil
@@ -13,6 +13,7 @@ import pytest
 import redis
 
 from raftkv.net.loopback import Ports
+from tests.javascript import require_package
 
 needs_tools = pytest.mark.skipif(not shutil.which("redis-cli"), reason="redis-cli is not installed")
 PATIENT = ("--request-timeout-ms", "30000")
@@ -106,12 +107,12 @@ def test_redis_py_and_redis_cli(make_sharded):
     assert (done.returncode, "7 keys in 2 masters" in done.stdout) == (0, True), done
 
 
-@pytest.mark.exhaustive
+@pytest.mark.long
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("package", ["ioredis", "redis", "@valkey/valkey-glide"])
 def test_javascript_clients(make_sharded, package):
     """Only the death of a leader may cause errors, and the client recovers by itself."""
-    if not shutil.which("node") or run("node", "-e", f"require.resolve('{package}')").returncode:
-        pytest.skip(f"the npm package {package} is not in NODE_PATH")
+    require_package(package)
     cluster = make_sharded(1, PATIENT)
 
     def increment(key):

@@ -1,0 +1,15 @@
+"""Drills: real programs keep running, unsupervised, while a runbook of the manual is followed. Run `make drills`.
+
+A drill passes if every program still runs, has lost no acknowledged work, and has met no kind of error that a kill of
+the same node would not cause.
+
+::
+
+    test_drills.py   the runbooks
+    deployment.py    a cluster from `raftkv init`, and HAProxy in front of it
+    process.py       a child process and its log
+    program.py       what the programs share, and the verdict
+    queues.py        Celery, RQ, BullMQ and raftkv's tasks
+    clients.py       the other programs
+    programs/        the parts that run in processes of their own
+"""

@@ -1,0 +1,1 @@
+"""The parts of the drills that run in processes of their own."""
