@@ -232,7 +232,7 @@ class CommandStatistics:
             counters.failed += 1
 
     def _is_refusal(self, counters: CommandCounters, failure: Failure) -> bool:
-        if failure.message.startswith(_TOO_NEW):  # a script also gets this from one of its calls
+        if failure.code == "ERR" and _TOO_NEW in failure.message:  # a script also gets this from one of its calls
             return all(counters is not self._counters[name] for name in ("eval", "evalsha", "fcall"))
         if beginning := _REFUSALS.get(failure.code):
             return failure.message.startswith(beginning)
