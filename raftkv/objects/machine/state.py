@@ -250,6 +250,9 @@ class MachineState:
                 f"{self._kind.__name__} has changed or is not deterministic: {how}. Run the same code everywhere, and "
                 "give a changed command a new version; or let this code rewrite the state with accept_changes=True"
             )
+        if how not in self._reported_changes:
+            self._reported_changes.add(how)
+            self._report_replay({"unknown"}, f"accept_changes=True, and {how}")
         if not self.rewritten:
             self._generation += 1
             self.rewritten = True

@@ -186,6 +186,22 @@ def test_a_change_can_be_accepted(node, name):
 
 
 @pytest.mark.long
+def test_an_accepted_change_warns_once_of_the_calls_that_it_undoes(node, name, caplog):
+    class Retired(Till):
+        @raftkv.command
+        def add(self, amount: int) -> int:
+            raise RuntimeError("retired")
+
+    with Till.replicated(node, name) as old:
+        old.add(5)
+        old.add(5)
+        with Retired.replicated(node, name, accept_changes=True) as new:
+            assert new.read() == 0
+    (warning,) = [line for line in caplog.messages if "state_recomputed" in line and "add raises" in line]
+    assert "raftkv backup create" in warning
+
+
+@pytest.mark.long
 def test_a_release_can_be_rolled_back_until_its_new_command_is_used(node, name):
     """Also after it has saved the state with a new field."""
     with Till.replicated(node, name) as old:

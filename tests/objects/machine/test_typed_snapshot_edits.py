@@ -7,7 +7,7 @@ from copy import deepcopy
 from dataclasses import dataclass, make_dataclass
 from datetime import date, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, IntEnum, StrEnum
 from functools import partial
 from types import ModuleType
 from typing import Any, NamedTuple, TypedDict
@@ -180,6 +180,35 @@ def test_in_a_hook_a_scalar_equals_its_original_and_its_plain_form(value, monkey
 
     monkeypatch.setitem(globals(), "Mixed", type(value))
     assert migrated(value, compare) == [False] * 3
+
+
+@pytest.mark.parametrize(("base", "values"), [(Enum, (1, 2, 3)), (IntEnum, (1, 2, 3)), (StrEnum, "abc")])
+def test_a_hook_distinguishes_the_members_of_a_renumbered_enum(base, values):
+    first, second, third = values
+    old = base("Priority", {"LOW": first, "HIGH": second})
+    new = base("Priority", {"LOWEST": first, "LOW": second, "HIGH": third})
+
+    def hook(saved):
+        low, high = saved["part"]
+        assert low != high
+        assert low == new.LOW
+        assert high != new.LOW
+        return {"part": [new.HIGH if value == second else new.LOW for value in (low, high)]}
+
+    assert reopened(list(old), release(Any, old), release(Any, new, hook=hook)).part == [new.LOW, new.HIGH]
+
+
+def test_a_hook_replaces_a_deleted_member_of_an_enum_that_looks_up_unknown_values():
+    class Stage(Enum):
+        OPEN = "open"
+
+        @classmethod
+        def _missing_(cls, value):
+            return cls[value.upper()]
+
+    old = Enum("Stage", {"OPEN": "open", "NEW": "new"}, qualname=Stage.__qualname__)
+    new = release(Any, Stage, hook=lambda saved: {"part": {"new": Stage.OPEN}[saved["part"]]})
+    assert reopened(old.NEW, release(Any, old), new).part is Stage.OPEN
 
 
 def test_a_hook_cannot_calculate_with_text():

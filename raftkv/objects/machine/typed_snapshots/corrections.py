@@ -181,7 +181,10 @@ class Corrector:
 
     def corrected_scalar(self, correction: Correction, plain: object) -> object:
         """Return the value that was stored as `plain`, or `plain` itself if its enum or member is gone."""
-        return self._apply(correction, plain, UNTYPED)
+        try:
+            return self._apply(correction, plain, UNTYPED)
+        except Exception:  # an enum's `_missing_` may raise anything for a deleted member
+            return plain
 
     def _apply(self, correction: Correction | None, loaded: Any, place: Place) -> Any:
         if correction is None:
