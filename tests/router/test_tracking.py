@@ -366,16 +366,19 @@ def test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null():
     assert not node.router.tracking.backlog.size_bytes
 
 
-def test_a_backlog_that_takes_too_long_is_replaced_by_the_null():
+@pytest.mark.long
+def test_a_backlog_that_takes_too_long_adds_the_null_and_still_names_its_keys():
     node = Caching(invalidation_bytes=1_000)
     node.run(READ_MANY)
     node.drain()
-    node.write(WRITE_MANY)
+    pushes = node.write(WRITE_MANY)
     for _ in range(9):
-        assert ALL not in node.take()
+        assert ALL not in pushes
         node.pass_time(500)
         node.confirm()
-    assert ALL in node.take()
+        pushes += node.take()
+    pushes.remove(ALL)
+    assert names_in(chain(pushes, *node.drain())) == MANY
 
 
 def test_authors_are_kept_only_for_recent_batches():

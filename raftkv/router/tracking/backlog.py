@@ -43,6 +43,10 @@ class Backlog:
         """Begin a new first slice."""
         self._left_bytes = self._budget_bytes
 
+    def fits_first_slice(self, keys: Collection[bytes]) -> bool:
+        """Return whether that slice could finish `keys`. Otherwise it would delay other clients in vain."""
+        return KEY_BYTES * len(keys) <= self._budget_bytes
+
     def run(self, steps: Steps, keys: Collection[bytes]) -> None:
         """Work on `keys` until the slice ends, and keep the rest for later."""
         if not self._finishes(steps):
@@ -67,14 +71,13 @@ class Backlog:
                 return False
         return True
 
-    def age_ms(self, now_ms: int) -> int:
-        """Return for how long the calls of this method have seen the oldest job."""
-        oldest_ms = now_ms
+    def is_overdue(self, now_ms: int, limit_ms: int) -> bool:
+        """Return whether the calls of this method have seen a job for `limit_ms`. If so, all jobs count as new again."""
+        overdue = any(job.seen_ms is not None and now_ms - job.seen_ms >= limit_ms for job in self.jobs)
         for job in self.jobs:
-            if job.seen_ms is None:
+            if overdue or job.seen_ms is None:
                 job.seen_ms = now_ms
-            oldest_ms = min(oldest_ms, job.seen_ms)
-        return now_ms - oldest_ms
+        return overdue
 
     def clear(self) -> None:
         """Discard all jobs."""

@@ -214,7 +214,8 @@ class Tracking(Feature):
         elif changes_all:
             self._invalidate_all()
         if cached := {key: changed[key] for key in filter(self.keys.trackers.__contains__, changed)}:
-            self.backlog.run(self._invalidate(cached, cached), cached)
+            start = self.backlog.run if self.backlog.fits_first_slice(cached) else self.backlog.add
+            start(self._invalidate(cached, cached), cached)
         if changed and self.prefixes.items:
             self.backlog.run(self._broadcast(changed), changed)
         if self.outbox.messages or self.backlog.jobs:
@@ -278,8 +279,8 @@ class Tracking(Feature):
     def tick(self, now_ms: int) -> None:
         if self.trackers and self._watchdog.must_flush(now_ms):
             self._invalidate_all()
-        if self.backlog.jobs and self.backlog.age_ms(now_ms) >= self._watchdog.max_delay_ms:
-            self._drop_backlog()
+        if self.backlog.jobs and self.backlog.is_overdue(now_ms, self._watchdog.max_delay_ms):
+            self._send_nulls()
 
 
 def _in_parts(keys: Iterable[bytes]) -> Iterator[list[bytes]]:
