@@ -220,7 +220,8 @@ class Cluster:
             fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
             self.coordination.begin(self.machines, fastest_clock)
         if self.swarm.resend_after_ms:
-            self.resenders.begin(self.machines, self.swarm.resend_after_ms)
+            scripts, users = self.swarm.load.scripts > 0, not self.swarm.subscribers
+            self.resenders.begin(self.machines, self.swarm.resend_after_ms, scripts=scripts, users=users)
         self.faults.begin(self.planned_faults)
         fault_phase_ms = (
             self.swarm.fault_phase_ms

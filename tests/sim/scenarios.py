@@ -47,7 +47,7 @@ LIBRARIES = replace(
 )
 """Programs that use the client library while nodes fail."""
 
-RESENDS = with_resenders(replace(SWARM, load=replace(SWARM.load, clients=1, pipeline=1)), 200, 1 << 20)
+RESENDS = with_resenders(replace(SWARM, load=replace(SWARM.load, clients=1, pipeline=1, scripts=0.1)), 200, 1 << 20)
 """Producers that time out overload a healthy cluster."""
 
 PAUSED_RESENDS = with_resenders(RESENDS, 100, 32 << 10)

@@ -41,16 +41,14 @@ _PUBLISH: Final = [b"PUBLISH", b"jobs", b"stored"]
 
 
 def _follow_ups(tag: bytes) -> list[list[list[bytes]]]:
-    """Return requests for each route that has an effect. The last request of each list causes the effect."""
+    """Return the follow-ups that suit every seed. The last request of each list causes the effect."""
     return [
         [_PUBLISH],
         [[b"SPUBLISH", b"jobs", b"stored"]],
         [[b"MULTI"], _PUBLISH, [b"EXEC"]],
         [[b"MULTI"], _PUBLISH, [b"DEL", tag], [b"EXEC"]],
         [[b"SET", b"last job", tag]],
-        [[b"EVAL", ADD, b"1", b"job count", b"1"]],
         [[b"BLPOP", b"always empty", b"0.005"]],
-        [[b"ACL", b"SETUSER", b"producer"]],
         [[b"SLOWLOG", b"RESET"]],
     ]
 
@@ -79,13 +77,18 @@ class Resenders:
         self._others = others
         self._nodes: Sequence[SimNode] = ()
         self._timeout_us = 0
+        self._more_follow_ups: list[list[list[bytes]]] = []
         self._numbers = iter(_CONNECTIONS)
         self._open: dict[int, _Attempt] = {}
         self._acknowledged: list[_Attempt] = []
         self._stopped = False
 
-    def begin(self, nodes: Sequence[SimNode], timeout_ms: int) -> None:
-        """Start the producers. They use the first of `nodes` that serves."""
+    def begin(self, nodes: Sequence[SimNode], timeout_ms: int, *, scripts: bool, users: bool) -> None:
+        """Start the producers. They use the first of `nodes` that serves, and may send `scripts` and change `users`."""
+        if scripts:
+            self._more_follow_ups.append([[b"EVAL", ADD, b"1", b"job count", b"1"]])
+        if users:
+            self._more_follow_ups.append([[b"ACL", b"SETUSER", b"producer"]])
         self._nodes, self._timeout_us = nodes, timeout_ms * 1_000
         self._schedule.after(_BURST_US, self.stop)
         for _ in range(_PRODUCERS):
@@ -108,7 +111,7 @@ class Resenders:
         connection = next(self._numbers)
         count = len(earlier[0].tags) if earlier else self._rng.choice((1, 1, 2))
         tags = [b"%s%d:%s" % (TAG, next(self._numbers), _PADDING) for _ in range(count)]
-        follow_ups = _follow_ups(b"%s%d:" % (TAG, next(self._numbers)))
+        follow_ups = _follow_ups(b"%s%d:" % (TAG, next(self._numbers))) + self._more_follow_ups
         follow_up = self._rng.choice(follow_ups) if self._rng.random() < 0.5 else []
         socket = node.port.connect(connection, [[b"SET", b"job", tag] for tag in tags] + follow_up)
         self._open[connection] = _Attempt(node, node.start_count, socket, tags, follow_up, earlier, [])
