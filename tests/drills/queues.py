@@ -53,11 +53,10 @@ class Queue(Program):
 
 class BusyCelery(Queue):
     database = 1
-    application = "tests.drills.programs.celery_app:APP"
 
     def open(self):
         url = self.access.python_url(self.database)
-        worker = ("-m", "celery", "-A", self.application, "worker", "--concurrency=1")
+        worker = ("-m", "celery", "-A", "tests.e2e.celery_tasks:APP", "worker", "--concurrency=1")
         self.spawn(sys.executable, *worker, TASKS_URL=url)
         self._app = self.stack.enter_context(Celery(broker=url, set_as_current=False))
 
@@ -83,7 +82,6 @@ class BusyCeleryThroughKills(BusyCelery):
 
 class IdleCelery(BusyCelery):
     database, is_idle = 2, True
-    application = "tests.e2e.celery_tasks:APP"
 
 
 class BusyRq(Queue):

@@ -138,7 +138,8 @@ def add_node(deployment, name, role):
 def test_adding_removing_and_replacing_members(deployment):
     with behind_balancer(deployment, names=NAMES) as wait_for_progress:
         add_node(deployment, "n4", "voter")
-        deployment.operate("leader", "transfer", "--to", "n1")
+        if deployment.status()["leader"] != "n1":
+            deployment.operate("leader", "transfer", "--to", "n1")
         wait_for_progress()
         deployment.operate("member", "demote", "n1")
         deployment.stop("n1")
