@@ -44,6 +44,15 @@ def test_a_new_pipeline_closes_its_connection_without_any_effect(requests):
     assert (node.replica.log, node.answers(2)) == ([], [])
 
 
+def test_the_drain_lasts_until_a_discarded_request_has_closed_its_connection():
+    node = leader()
+    node.router.drain()
+    node.ask("INCR n")
+    assert not node.router.drain()
+    assert settle(node) == ([], True)
+    assert node.router.drain()
+
+
 def test_local_commands_are_still_answered():
     node = leader()
     node.router.drain()

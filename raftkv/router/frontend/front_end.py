@@ -460,4 +460,4 @@ class FrontEnd:
             self._requests.fail_hopeless(STOPPING, writes=first)
         for connection in filter(lambda connection: connection.output_full, self.connections.by_id.values()):
             connection.mark_dirty()
-        return self.overload.commands == 0 and not (self._requests.writes.awaited or self._stopping.awaits_workers)
+        return self.overload.commands == 0 and not self._requests.writes.awaited and self._stopping.is_done

@@ -92,6 +92,11 @@ class Stopping:
         return bool(self._workers)
 
     @property
+    def is_done(self) -> bool:
+        """Whether no worker is awaited, and every connection with a discarded request has been closed."""
+        return not self.awaits_workers and all(connection.closed for connection in self._closing)
+
+    @property
     def is_lingering(self) -> bool:
         """Whether the node is serving, or waiting for, requests that come after the stop."""
         return self._is_serving and (self._has_served or any(not one.in_flight for one in self._workers))
