@@ -271,7 +271,7 @@ class Transactions:
             return
         members = [item for item in items if isinstance(item, (Read, Write))]
         commands = encode_commands(members)
-        if transaction.reads:
+        if members and len(transaction.reads) == len(members):  # with a write, its reply may be the only copy
             connection.open_reads.append(OpenReads(connection.next_ticket, transaction.reads))
         size, watches = len(commands) + transaction.watched_size, transaction.watched
         transaction.abandon()

@@ -4,7 +4,8 @@ A request is checked when it is dispatched, but a read sees a later state. So a 
 revocation would return a value that was written after it. That node applies the revocation before the value, and so
 learns of it before the reply is delivered.
 
-Invariant: only the replies to reads are replaced. A write has been applied by then, and keeps its reply.
+Invariant: only the replies to reads are replaced. A write has been applied by then, and keeps its reply. So does a
+transaction with a write, which may have deleted what it has read.
 """
 
 from __future__ import annotations

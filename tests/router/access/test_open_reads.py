@@ -60,7 +60,11 @@ def test_a_withdrawn_read_is_checked_too():
 @pytest.mark.parametrize("change", [REVOKE, "ACL DELUSER app"])
 def test_applied_writes_keep_their_replies(change):
     assert replies_after(change, "INCR other, HVALS config, INCR other") == [1, "NOPERM", 2]
-    assert replies_after(change, "MULTI, ECHO x, HVALS config, INCR other, EXEC")[-1] == [b"x", "NOPERM", 1]
+    assert replies_after(change, "MULTI, ECHO x, HVALS config, DEL config, EXEC")[-1] == [b"x", NEW, 1]
+
+
+def test_a_transaction_without_writes_is_checked():
+    assert replies_after(REVOKE, "MULTI, ECHO x, HVALS config, GET calls, EXEC")[-1] == [b"x", "NOPERM", None]
 
 
 def test_the_reads_of_a_discarded_transaction_are_forgotten():
