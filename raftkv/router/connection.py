@@ -244,6 +244,13 @@ class Connection:
         return self.freshness.level is Level.LOCAL
 
     @property
+    def may_be_native(self) -> bool:
+        """Whether the client may be raftkv's own. Those of all releases send HELLO, and name no library."""
+        if self.is_native or self.command.lower().startswith(b"raftkv."):
+            return True
+        return self.has_sent_hello and not self.library
+
+    @property
     def next_database(self) -> int:
         """The database of the next request, which a SELECT after MULTI may have chosen."""
         return self.database if self.transaction.database is None else self.transaction.database

@@ -44,13 +44,6 @@ _BLOCKING: Final = frozenset(name.encode() for name, spec in SPECS.items() if "b
 _REPLICATED: Final = {name for name, spec in SPECS.items() if spec.kind is not Kind.CONNECTION} | {"exec", "watch"}
 
 
-def _is_own(connection: Connection) -> bool:
-    """Return whether the client may be raftkv's own. Those of all releases send HELLO, and name no library."""
-    if connection.is_native or connection.command.lower().startswith(b"raftkv."):
-        return True
-    return connection.has_sent_hello and not connection.library
-
-
 def _resends_only_unanswered(connection: Connection) -> bool:
     """ioredis shares one connection among all its callers, so there may never be a pause between its requests."""
     return connection.library.startswith(b"ioredis")
@@ -74,7 +67,7 @@ class Stopping:
             self.stop_serving()
 
     def _may_hold_job(self, connection: Connection) -> bool:
-        is_over = connection.closed or connection in self._refused or _is_own(connection)
+        is_over = connection.closed or connection in self._refused or connection.may_be_native
         return not is_over and connection.command.lower() in _BLOCKING
 
     def stop_serving(self) -> None:
@@ -106,7 +99,7 @@ class Stopping:
         if connection in self._closing:
             return False
         names = {spec.name for request in requests if (spec := find_spec(request[0])) is not None}
-        if _is_own(connection) or not NATIVE.isdisjoint(names):
+        if connection.may_be_native or not NATIVE.isdisjoint(names):
             self._refused.add(connection)
         if connection in self._refused or _REPLICATED.isdisjoint(names):
             return True
@@ -135,7 +128,7 @@ class Stopping:
         """Return whether the connection's next reads and writes are executed."""
         if not self._is_serving or connection in self._refused or connection.output_full:
             return False
-        return not (_is_own(connection) or connection.holds_reply(STOPPING))
+        return not (connection.may_be_native or connection.holds_reply(STOPPING))
 
     def delivering(self, connection: Connection, replies: list[Reply]) -> None:
         """Have the connection closed after `replies` if it is due. That may replace the last of them."""

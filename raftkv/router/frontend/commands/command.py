@@ -15,9 +15,9 @@ from typing import Final
 from raftkv.kv.algorithms.cursor import check_pattern
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.command import Spec, Subcommand
-from raftkv.kv.commands.table import find_subcommand
+from raftkv.kv.commands.table import SPECS, find_subcommand
 from raftkv.kv.replies import Reply, Simple, fail
-from raftkv.router.connection import Handler
+from raftkv.router.connection import Connection, Handler
 from raftkv.router.frontend.commands.emulation import REDIS_VERSION
 from raftkv.router.frontend.commands.key_specs import key_specs, keys_with_flags
 from raftkv.router.interfaces import ReplicaInterface
@@ -144,12 +144,16 @@ def catalogue(replica: ReplicaInterface) -> dict[str, Handler]:
     def handler(answer: Callable[[Specs, Sequence[bytes]], Reply]) -> Handler:
         return lambda connection, args: answer(offered_specs(replica), args)
 
+    def info(connection: Connection, args: Sequence[bytes]) -> Reply:
+        # Clients up to 0.7.0 remember an unknown command for good, and would never retry it after the upgrade.
+        return _command_info(SPECS if args and connection.may_be_native else offered_specs(replica), args)
+
     return {
         "command": handler(_command),
         "command|count": handler(_count),
         "command|docs": handler(_docs),
         "command|getkeys": handler(_keys),
         "command|getkeysandflags": handler(_keys_and_flags),
-        "command|info": handler(_command_info),
+        "command|info": info,
         "command|list": handler(_list),
     }
