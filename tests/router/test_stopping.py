@@ -116,6 +116,27 @@ def test_ioredis_is_disconnected_after_the_requests_in_flight():
     assert len(node.replica.log) == 1
 
 
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_ioredis_is_refused_while_it_watches(is_answered):
+    """It would resend the transaction without its WATCH, and overwrite another client's update."""
+    node = leader()
+    settle(node, "CLIENT SETINFO LIB-NAME ioredis")
+    node.do("WATCH n")
+    if is_answered:
+        node.confirm()
+    node.router.drain()
+    assert settle(node, "GET n") == ([OK, STOPPING], False)
+
+
+def test_a_wait_after_a_full_buffer_gets_the_error():
+    """It may end a pipeline whose start was answered before it arrived."""
+    node = leader()
+    node.router.open(2, "", SimpleNamespace(input_bytes=0, preceding_bytes=WRITE_BUFFER_BYTES))
+    settle(node, "BRPOP q 0", connection=2)
+    node.router.drain()
+    assert settle(node, connection=2) == ([STOPPING], False)
+
+
 def with_popped_job():
     node = leader()
     node.router.open(2, "")

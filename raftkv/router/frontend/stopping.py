@@ -8,6 +8,7 @@ resend their whole pipeline, even the part that was answered. So the node finish
     the request                                             the node
     ------------------------------------------------------  ----------------------------------------------------
     comes from raftkv's own client, or follows a refusal    refuses it
+    would be resent without its WATCH                       refuses it
     is a blocking command, sent alone, that finds nothing   closes the connection
     begins a pipeline, or is sent alone                     closes the connection, without executing any of it
     arrived before the stop, or may continue a pipeline     serves it until `FINISH_MS`, and refuses it after that
@@ -47,6 +48,12 @@ _REPLICATED: Final = {name for name, spec in SPECS.items() if spec.kind is not K
 def _resends_only_unanswered(connection: Connection) -> bool:
     """ioredis shares one connection among all its callers, so there may never be a pause between its requests."""
     return connection.library.startswith(b"ioredis")
+
+
+def _would_lose_watch(connection: Connection) -> bool:
+    """ioredis resends a transaction without the WATCH that was answered before. Its older releases send no name."""
+    may_watch = bool(connection.transaction.watched) or not connection.is_plain  # its WATCH may be in flight
+    return may_watch and (_resends_only_unanswered(connection) or not connection.library)
 
 
 class Stopping:
@@ -107,6 +114,9 @@ class Stopping:
         if self._may_be_in_pipeline(connection) or (self.awaits_workers and not asks_for_job):
             self._has_served = True
             return True
+        if _would_lose_watch(connection):
+            self._refused.add(connection)
+            return True
         self._closing.add(connection)
         connection.leave_fast_path()
         connection.mark_dirty()
@@ -121,8 +131,11 @@ class Stopping:
             return False
         if connection.in_flight:
             return True
-        is_after_full_buffer = socket is not None and socket.preceding_bytes >= WRITE_BUFFER_BYTES
-        return is_after_full_buffer and connection.command.lower() != b"exec"
+        return self._follows_full_buffer(connection) and connection.command.lower() != b"exec"
+
+    def _follows_full_buffer(self, connection: Connection) -> bool:
+        socket = self._socket_of(connection.id)
+        return socket is not None and socket.preceding_bytes >= WRITE_BUFFER_BYTES
 
     def serves(self, connection: Connection) -> bool:
         """Return whether the connection's next reads and writes are executed."""
@@ -142,5 +155,6 @@ class Stopping:
 
     def _has_only_waited(self, connection: Connection) -> bool:
         """Return whether the connection's only request was a blocking command, which its client can safely resend."""
-        is_alone = not connection.is_pipelining or _resends_only_unanswered(connection)
+        may_end_pipeline = connection.is_pipelining or self._follows_full_buffer(connection)
+        is_alone = not may_end_pipeline or _resends_only_unanswered(connection)
         return is_alone and not connection.in_flight and self._may_hold_job(connection)
