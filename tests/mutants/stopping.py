@@ -7,7 +7,6 @@ from functools import partial
 import pytest
 
 from raftkv.router.connection import Connection
-from raftkv.router.frontend import stopping
 from raftkv.router.frontend.stopping import Stopping
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
@@ -38,4 +37,4 @@ def a_stopping_node_serves_after_a_refusal(patch: pytest.MonkeyPatch) -> None:
 )
 def a_stopping_node_disconnects_raftkvs_oldest_clients(patch: pytest.MonkeyPatch) -> None:
     """They cannot know that their write did not happen."""
-    patch.setattr(stopping, "_is_own", lambda connection: connection.is_native)
+    patch.setattr(Connection, "may_be_native", property(lambda connection: connection.is_native))

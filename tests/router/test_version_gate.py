@@ -153,6 +153,13 @@ def test_a_command_is_listed_once_nothing_prevents_its_version(request_):
     assert "hsetex" in str(harness.do(request_))
 
 
+def test_raftkvs_clients_learn_a_newer_command_during_the_hold():
+    """Those up to 0.7.0 ask only once, and do not retry a command of unknown kind."""
+    harness = leader(6)
+    assert "hsetex" in str(harness.do("HELLO 3", "COMMAND INFO HSETEX"))
+    assert "hsetex" not in str(harness.do("CLIENT SETINFO LIB-NAME redis-py", "COMMAND INFO HSETEX"))
+
+
 def test_a_held_cluster_describes_only_what_it_lists():
     harness = leader(6)
     assert harness.do("COMMAND COUNT") == [len(harness.do("COMMAND")[0])]
