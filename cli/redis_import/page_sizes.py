@@ -16,6 +16,8 @@ SOURCE_PAGE_BYTES: Final = PAGE_BYTES // 4
 _FRAMING_BYTES: Final = 8
 _CAUTIOUS_PAGES: Final = 2000
 """A list or stream with larger elements ahead is read in about this many pages, which limits the round trips."""
+_MIN_CAUTIOUS_COUNT: Final = 16
+"""Such a page has at least this many elements if the source has room. Reading them singly would delay the cutover."""
 
 
 def reply_bytes(items: Sequence[bytes]) -> int:
@@ -41,11 +43,12 @@ class OrderedPageSize(PageSize):
     """For `length` elements of a list or stream that take `total_bytes`.
 
     A scan returns elements in random order, so one page predicts the next. Here the large ones may come together.
+    `has_room` means that the source could buffer all of them without evicting a key.
     """
 
-    def __init__(self, length: int, total_bytes: int) -> None:
+    def __init__(self, length: int, total_bytes: int, *, has_room: bool) -> None:
         super().__init__(SOURCE_PAGE_BYTES)
-        self._cautious_count = length // _CAUTIOUS_PAGES
+        self._cautious_count = max(length // _CAUTIOUS_PAGES, _MIN_CAUTIOUS_COUNT if has_room else 1)
         self._unread = length
         self._unread_bytes = total_bytes
 

@@ -18,7 +18,7 @@ from raftkv.errors import InvalidSettings, ReplyError
 from raftkv_cli.data.libraries import sources_by_name
 from raftkv_cli.redis_import.connection import SourceConnection
 from raftkv_cli.redis_import.denials import Denials
-from raftkv_cli.redis_import.page_sizes import SOURCE_PAGE_BYTES, OrderedPageSize, PageSize, reply_bytes
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, SOURCE_PAGE_BYTES, OrderedPageSize, PageSize, reply_bytes
 
 Request = tuple[Argument, ...]
 
@@ -124,8 +124,21 @@ class Source:
         """Return the page size for reading all of the collection `key`."""
         length, size = self.measure(key, length_command)
         if length_command in ("LLEN", "XLEN"):
-            return OrderedPageSize(length, size)
+            return self.ordered_page_size(length, size)
         return PageSize(SOURCE_PAGE_BYTES, mean_element_bytes=size // max(length, 1))
+
+    def ordered_page_size(self, length: int, size: int) -> PageSize:
+        """Return the page size for `length` elements of a list or stream that take `size` bytes."""
+        return OrderedPageSize(length, size, has_room=size > PAGE_BYTES and self._has_room(size))
+
+    def _has_room(self, reply_size: int) -> bool:
+        """Return whether a reply is known to fit well within `maxmemory`."""
+        info = self.optional("INFO", "memory") or b""
+        limit = re.search(rb"(?m)^maxmemory:(\d{1,20})", info)
+        used = re.search(rb"(?m)^used_memory:(\d{1,20})", info)
+        if limit is None or used is None:
+            return False
+        return int(limit[1]) == 0 or int(used[1]) + 2 * reply_size < int(limit[1])
 
     def libraries(self, listing: Sequence[Any]) -> dict[bytes, bytes]:
         """Return the code of the libraries in a reply to FUNCTION LIST, by name. Each takes a reply of its own."""

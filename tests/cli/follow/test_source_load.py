@@ -86,6 +86,32 @@ def test_a_queue_that_shifts_between_pages_is_read_without_gaps(tmp_path, shift)
     assert read == jobs
 
 
+def read_queue(directory, sizes, maxmemory, rule="+info"):
+    """Return the pages in which a list with elements of these sizes is read."""
+    with running_redis(directory) as server:
+        jobs = [os.urandom(size) for size in sizes]
+        server.call("RPUSH", "jobs", *jobs)
+        server.call("CONFIG", "SET", "maxmemory", maxmemory)
+        server.call("ACL", "SETUSER", "default", rule)
+        settings, _ = parse_source_url(server.address, None, None, [None] * 3)
+        with SourceConnection(settings, DEADLINE_SECONDS) as connection:
+            pages = [*aligned_pages(Source(connection), b"jobs")]
+    assert [job for page in pages for job in page] == jobs
+    return pages
+
+
+@pytest.mark.parametrize("maxmemory", [0, "1gb"])
+def test_a_queue_with_a_few_large_jobs_is_not_read_one_job_at_a_time(tmp_path, maxmemory):
+    sizes = [*[300] * 49, ELEMENT_BYTES] * 60
+    assert len(read_queue(tmp_path, sizes, maxmemory)) < len(sizes) / 10
+
+
+@pytest.mark.parametrize(("maxmemory", "rule"), [("8mb", "+info"), (0, "-info")])
+def test_very_large_jobs_are_read_singly_unless_the_source_is_known_to_have_room(tmp_path, maxmemory, rule):
+    pages = read_queue(tmp_path, [*[100] * 600, *[300_000] * 16], maxmemory, rule)
+    assert max(map(size_of, pages)) <= PAGE_BYTES
+
+
 def test_appending_and_trimming_do_not_read_the_old_entries(sides):
     add_entries(sides, "x", ["v" * 300] * 1100)
     with sides.following() as follower:
