@@ -120,6 +120,20 @@ def the_writer_is_answered_before_the_invalidation(patch):
     patch.setattr(FrontEnd, "_deliver_invalidations", only_queue)
 
 
+@_checked(
+    "cache-order", checks.test_only_a_client_whose_keys_are_named_after_the_writers_reply_gets_the_null, "", "", 30
+)
+def a_large_write_is_answered_before_its_invalidations(patch):
+    """Caches keep their old values until a later slice names them."""
+    patch.setattr(Tracking, "_cover_late_keys", lambda self, tracker, keys, writers: None)
+
+
+@_checked("cache-order", checks.test_a_key_that_changes_while_a_large_read_enters_the_table_is_invalidated)
+def a_large_read_is_invalidated_only_by_its_slices(patch):
+    """The writer of one of its keys is answered first."""
+    patch.setattr(Tracking, "_invalidate_ahead", lambda self, read, keys: None)
+
+
 @_simulated("cache-missed-changes")
 def a_node_that_is_cut_off_keeps_client_caches(patch):
     """It takes the absence of entries for the absence of writes."""
@@ -162,7 +176,7 @@ def a_broadcast_has_no_budget(patch):
     patch.setattr(Backlog, "run", lambda self, steps, keys: list(steps))
 
 
-@_checked("cache-bounds", checks.test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null)
+@_checked("cache-bounds", checks.test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null, "")
 def a_backlog_is_dropped_silently(patch):
     """The keys that it had not named stay cached."""
     patch.setattr(Tracking, "_drop_backlog", lambda self: self.backlog.clear())

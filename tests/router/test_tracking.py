@@ -338,15 +338,42 @@ def test_many_changes_are_named_in_slices_which_a_small_change_overtakes(mode):
     assert node.run("GET k") + node.run(READ_MANY) == [b"old", 0]
     assert not any(node.drain())
     first, second = node.write(WRITE_MANY), node.write("SET k new")
+    assert ALL in first
+    first.remove(ALL)
     assert len(names_in(first)) < len(MANY)
     assert changed("k") in second
     assert names_in(chain(first, second, *node.drain())) == ["k", *MANY]
 
 
+@pytest.mark.parametrize(("mode", "unrelated"), [("", ""), ("BCAST PREFIX k", "BCAST PREFIX other")])
+@pytest.mark.parametrize("count", [10, 30])
+def test_only_a_client_whose_keys_are_named_after_the_writers_reply_gets_the_null(mode, unrelated, count):
+    node = Caching(mode, invalidation_bytes=1_000)
+    keys = [f"k{number:050}" for number in range(count)]
+    reads = [f"GET {key}" for key in keys]
+    node.run(*reads)
+    node.run("HELLO 3", f"CLIENT TRACKING ON NOLOOP {mode}", *reads, connection=2)
+    node.run("HELLO 3", f"CLIENT TRACKING ON {unrelated}", "GET other", connection=3)
+    pushes = node.write("MSET " + " 1 ".join(keys) + " 1")
+    assert node.take(2) == [OK]
+    assert ALL in pushes
+    pushes.remove(ALL)
+    assert names_in(chain(pushes, *node.drain())) == keys
+    assert node.take(2) == node.take(3) == []
+
+
+@pytest.mark.parametrize(("count", "expected"), [(1, changed(MANY[-1])), (20, ALL)])
+def test_changes_that_precede_the_delivery_of_a_large_read_are_invalidated_with_it(count, expected):
+    node = Caching(invalidation_bytes=1_000)
+    node.ask("MULTI", READ_MANY, "EXEC")
+    assert node.write("MSET " + " 1 ".join(MANY[-count:]) + " 1")[2:] == [[0], expected]
+
+
 def test_a_key_that_changes_while_a_large_read_enters_the_table_is_invalidated():
     node = Caching(invalidation_bytes=1_000)
     node.run(READ_MANY)
-    assert names_in(chain(node.write(f"SET {MANY[-1]} 1"), *node.drain())) == MANY[-1:]
+    assert node.write(f"SET {MANY[-1]} 1") == [changed(MANY[-1])]
+    assert not any(node.drain())
 
 
 @pytest.mark.parametrize("mode", ["", "BCAST"])
@@ -360,9 +387,12 @@ def test_slices_end_for_a_client_that_stops_tracking(mode):
     assert not node.router.tracking.keys.items
 
 
-def test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null():
-    node = Caching("BCAST", invalidation_bytes=1_000, max_tracking_bytes=100_000)
-    assert node.write(WRITE_MANY)[-1] == ALL
+@pytest.mark.parametrize("mode", ["", "BCAST"])
+def test_a_backlog_that_takes_too_much_memory_is_replaced_by_the_null(mode):
+    node = Caching(mode, invalidation_bytes=1_000, max_tracking_bytes=100_000)
+    pushes = node.write(WRITE_MANY) if mode else node.run(READ_MANY)
+    node.flush()
+    assert (pushes + node.take())[-1] == ALL
     assert not node.router.tracking.backlog.size_bytes
 
 
@@ -372,6 +402,7 @@ def test_a_backlog_that_takes_too_long_adds_the_null_and_still_names_its_keys():
     node.run(READ_MANY)
     node.drain()
     pushes = node.write(WRITE_MANY)
+    pushes.remove(ALL)
     for _ in range(9):
         assert ALL not in pushes
         node.pass_time(500)

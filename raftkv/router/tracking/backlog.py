@@ -47,10 +47,12 @@ class Backlog:
         """Return whether that slice could finish `keys`. Otherwise it would delay other clients in vain."""
         return KEY_BYTES * len(keys) <= self._budget_bytes
 
-    def run(self, steps: Steps, keys: Collection[bytes]) -> None:
-        """Work on `keys` until the slice ends, and keep the rest for later."""
-        if not self._finishes(steps):
-            self.add(steps, keys)
+    def run(self, steps: Steps, keys: Collection[bytes]) -> bool:
+        """Work on `keys` until the slice ends, and keep the rest for later. Return whether the work is finished."""
+        if self._finishes(steps):
+            return True
+        self.add(steps, keys)
+        return False
 
     def add(self, steps: Steps, keys: Collection[bytes]) -> None:
         """Keep the work on `keys` for later slices."""

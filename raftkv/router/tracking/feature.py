@@ -11,6 +11,7 @@ Invariants:
   preceded it would leave that reply in the cache for ever.
 - Programs act on each invalidation, so a client gets only those that Redis would send. docs/reference/redis.md lists the
   exceptions. When the changes are unknown, it gets the null invalidation and the names of its tracked keys.
+- Invalidations leave before this node's reply to the writer. A client whose keys wait for a later slice gets the null.
 - A node without a tracking client does none of this work.
 """
 
@@ -152,6 +153,7 @@ class Tracking(Feature):
                 self.outbox.add_all(tracker)
             if read in self._pending.large:
                 read.has_run = True
+                self._invalidate_ahead(read, read.outdated)
                 self.backlog.add(self._track_in_steps(read), read.keys)
                 self._wake()
             else:
@@ -176,10 +178,19 @@ class Tracking(Feature):
         for keys in _in_parts(read.keys):
             if read not in self._pending.large:  # its client has stopped tracking
                 return
-            self.outbox.add_missing(read.tracker, self._track(read, keys))
+            outdated = self._track(read, keys)
+            self.outbox.add_missing(read.tracker, [key for key in outdated if key not in read.named])
             self._evict()
             yield cost_of(keys)
         self._pending.large.pop(read, None)
+
+    def _invalidate_ahead(self, read: TrackedRead, keys: set[bytes]) -> None:
+        """Invalidate outdated `keys` of a large, delivered `read`, which its slices may not have reached."""
+        if self.backlog.fits_first_slice(keys):
+            self.outbox.add_missing(read.tracker, sorted(keys - read.named))
+            read.named |= keys
+        else:
+            self.outbox.add_all(read.tracker)
 
     def _evict(self) -> dict[Tracker, None]:
         """Invalidate the keys that exceed the table's limits, and return their trackers."""
@@ -214,12 +225,36 @@ class Tracking(Feature):
         elif changes_all:
             self._invalidate_all()
         if cached := {key: changed[key] for key in filter(self.keys.trackers.__contains__, changed)}:
-            start = self.backlog.run if self.backlog.fits_first_slice(cached) else self.backlog.add
-            start(self._invalidate(cached, cached), cached)
+            self._start_invalidating(cached)
         if changed and self.prefixes.items:
-            self.backlog.run(self._broadcast(changed), changed)
+            self._start_broadcast(changed)
+        for read in self._pending.large:
+            if read.tracker.connection.has_delivered(read.ticket) and (keys := changed.keys() & read.outdated):
+                self._invalidate_ahead(read, keys)
         if self.outbox.messages or self.backlog.jobs:
             self._wake()
+
+    def _start_invalidating(self, cached: Writers) -> None:
+        steps = self._invalidate(cached, cached)
+        if not self.backlog.fits_first_slice(cached):
+            self.backlog.add(steps, cached)
+        elif self.backlog.run(steps, cached):
+            return
+        keys = set(cached)
+        for tracker in self.trackers.values():
+            self._cover_late_keys(tracker, keys & tracker.cached, cached)
+
+    def _start_broadcast(self, changed: Writers) -> None:
+        if self.backlog.run(self._broadcast(changed), changed):
+            return
+        for prefix, matching in self.prefixes.matches(list(changed)).items():
+            for tracker in self.prefixes.trackers[prefix]:
+                self._cover_late_keys(tracker, matching, changed)
+
+    def _cover_late_keys(self, tracker: Tracker, keys: Iterable[bytes], writers: Writers) -> None:
+        """Send the null if `tracker` must hear of any of `keys`, which may be named only after the writer's reply."""
+        if any(writers[key] != tracker.connection.id for key in keys):
+            self.outbox.add_all(tracker)
 
     def _invalidate(self, keys: Iterable[bytes], writers: Writers) -> Steps:
         for key in keys:

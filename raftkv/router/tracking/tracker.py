@@ -41,6 +41,7 @@ class TrackedRead(Struct, eq=False):
         keys: the keys on which the reply depends. Those of scripts are added when their entry is applied.
         outdated: the keys that have changed since it read them.
         read_again: those of them that it has read again since.
+        named: those of them that were invalidated ahead of their slice, if it is large.
         has_run: an entry has executed it, or its reply has been delivered.
         has_unknown_keys: a snapshot may have skipped its script.
     """
@@ -51,6 +52,7 @@ class TrackedRead(Struct, eq=False):
     keys: dict[bytes, None] = {}
     outdated: set[bytes] = set()
     read_again: set[bytes] = set()
+    named: set[bytes] = set()
     has_run: bool = False
     has_unknown_keys: bool = False
 
