@@ -97,8 +97,12 @@ class BusyRq(Queue):
         self._queue.enqueue(note, self.path, number, job_id=str(number))
 
     def interrupted(self):
-        """RQ moves them to the failed registry."""
-        return set(map(int, self._queue.intermediate_queue.get_job_ids()))
+        """RQ moves them to the failed registry: at once if the job's process could not connect, and otherwise later."""
+        failed = self._queue.failed_job_registry.get_job_ids()
+        unconnected = [
+            job for job in failed if "ConnectionError" in self._queue.fetch_job(job).latest_result().exc_string
+        ]
+        return set(map(int, [*unconnected, *self._queue.intermediate_queue.get_job_ids()]))
 
 
 class IdleRq(BusyRq):
