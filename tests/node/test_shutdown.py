@@ -54,6 +54,6 @@ def test_a_leader_does_not_delay_its_transfer_for_a_pipeline_that_continues():
 def test_a_write_that_is_still_arriving_after_the_drain_is_refused():
     harness = RouterHarness()
     harness.lead()
-    harness.router.open(2, "", SimpleNamespace(input_bytes=1))
+    harness.router.open(2, "", SimpleNamespace(input_bytes=1, preceding_bytes=0))
     GracefulShutdown(Mock(), Mock(monotonic_ms=lambda: harness.now_ms), Mock(), harness.router).poll()
     assert harness.do("INCR n", connection=2) == [STOPPING]
