@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from raftkv.codec.checksum import crc32c
-from raftkv.errors import Busy, StateDamaged, StorageError, Unreadable
+from raftkv.errors import Busy, DiskFull, StateDamaged, StorageError, Unreadable
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import Ranges, Writes
 from raftkv.storage.disk import Disk, read_file, replace_file
@@ -97,9 +97,17 @@ class ModelStore(ModelView):
             raise Busy("the model store refuses a write, as RocksDB does under load")
         batch = dict(writes), tuple(clear)
         self._unflushed.append(batch)
+        if self._rng is None or self._rng.random() >= 0.02:
+            _apply(self._rows, self._keys, *batch)
+            return
+        before = dict(self._rows), list(self._keys)
         _apply(self._rows, self._keys, *batch)
-        if self._rng is not None and self._rng.random() < 0.02:
+        try:
             self.flush()
+        except DiskFull:  # RocksDB reports a failed flush before it inserts a batch, so readers never see that batch
+            self._rows, self._keys = before
+            self._unflushed = [one for one in self._unflushed if one is not batch]
+            raise
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
         return partial(
