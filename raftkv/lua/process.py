@@ -38,6 +38,7 @@ from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import (
     MAX_ALLOWANCE_MS,
     MAX_RECORD_BYTES,
+    PAUSE_MS,
     SCRIPT_ALLOWANCE_MS,
     SERVICE_FACTOR,
     TOO_LARGE,
@@ -107,6 +108,8 @@ class LuaProcess:
         self._instances: set[bytes] = set()
         """The libraries whose instance the child may go on using, if it has one."""
         self._deadline = 0.0
+        self._checked = 0.0
+        """When the deadline was last checked, plus the time that has been excluded since."""
         self._allowances_ms = 0
         self._service_seconds = 0.0
         """How much more time the current command may spend outside its limit."""
@@ -122,7 +125,8 @@ class LuaProcess:
         return int(monotonic() * 1000)
 
     def begin_command(self) -> None:
-        self._deadline = monotonic() + self._timeout_ms / 1000
+        self._checked = monotonic()
+        self._deadline = self._checked + self._timeout_ms / 1000
         self._allowances_ms = 0
         self._service_seconds = min(SERVICE_FACTOR * self._timeout_ms, MAX_ALLOWANCE_MS) / 1000
         self._parse_seconds = _PARSE_SLACK_SECONDS
@@ -268,11 +272,12 @@ class LuaProcess:
         """Move the deadline by `seconds`. A script cannot save up more than its time limit."""
         spent = now + self._timeout_ms / 1000 - self._deadline
         if seconds > spent:  # this runs for each call, and `min` takes several times as long
-            seconds = spent
+            seconds = spent if spent > 0 else 0.0  # a child that is starting has a later deadline
         if seconds > self._service_seconds:
             seconds = self._service_seconds
         self._service_seconds -= seconds
         self._deadline += seconds
+        self._checked += seconds
         self.excluded_ms += seconds * 1000
 
     def _discard_rest(self, library: _Library | None) -> None:
@@ -356,7 +361,11 @@ class LuaProcess:
     def _check_time(self) -> None:
         if self._killed is not None:
             self._abort(self._killed)
-        if monotonic() > self._deadline:
+        now = monotonic()
+        if now - self._checked > PAUSE_MS / 1000:
+            self._exclude(now - self._checked, now)
+        self._checked = now
+        if now > self._deadline:
             self._abort(f"the script ran for more than {self._timeout_ms / 1000:g} s (script_timeout_ms)")
 
     # The connection.

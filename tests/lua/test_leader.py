@@ -126,6 +126,20 @@ def test_clients_get_busy_after_the_threshold():
     assert settle(harness) == [1, Simple("PONG")]
 
 
+def test_a_pause_of_the_node_does_not_make_it_busy():
+    """Requests may be read before the next tick or after it. A script that runs on is still noticed."""
+    harness = leader()
+    hold_dry_runs(harness)
+    harness.do(ADD_ONE)
+    harness.now_ms += 10_000
+    assert harness.do("ping", connection=2) == [Simple("PONG")]
+    harness.pass_time(100)
+    assert harness.do("ping", connection=2) == [Simple("PONG")]
+    for _ in range(50):
+        harness.pass_time(100)
+    assert harness.do("ping", connection=2)[0].code == "BUSY"
+
+
 def test_time_in_calls_counts_a_tenth_towards_busy():
     """Other clients get no error from a script that is long only because calls are slower than in Redis."""
     harness = leader()

@@ -106,6 +106,29 @@ def test_the_time_limit_excludes_calls_up_to_a_multiple_of_it(monkeypatch):
     lua.release()
 
 
+@pytest.mark.long
+def test_the_time_limit_excludes_pauses_of_the_node_up_to_a_multiple_of_it(monkeypatch):
+    """On this clock, each wait for the child takes twice the limit."""
+    clock, lua, read = SimpleNamespace(now=0.0), LuaProcess("n1", 3000, 8 << 20), LuaProcess._read
+
+    def paused_read(self):
+        clock.now += 6
+        return read(self)
+
+    def run(count):
+        lua.begin_command()
+        return lua.run(b"0" * 40, [], [b"%d" % count], 0, SimpleNamespace(call=lambda _: None))
+
+    monkeypatch.setattr(process, "monotonic", lambda: clock.now)
+    lua.begin_command()
+    lua.compile(b"0" * 40, lambda: b"for i = 1, ARGV[1] do local _ = redis.call('ping') end return 1")
+    monkeypatch.setattr(LuaProcess, "_read", paused_read)
+    assert run(3) == 1
+    with pytest.raises(process.ScriptAborted, match="script_timeout_ms"):
+        run(6)
+    lua.release()
+
+
 @pytest.mark.parametrize("work", ["cjson.decode('1')", "cmsgpack.pack(1)", "bit.bnot(1)", "struct.size('b')"])
 def test_the_time_limit_excludes_the_libraries(monkeypatch, work):
     """Redis has them in C."""

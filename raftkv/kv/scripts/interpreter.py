@@ -22,6 +22,9 @@ SERVICE_FACTOR: Final = 9
 """The time limit excludes what is much slower here than in Redis: calls, and the libraries that Redis has in C. At most
 this multiple of the limit is excluded, and at most `MAX_ALLOWANCE_MS`."""
 
+PAUSE_MS: Final = 1_000
+"""A node checks on a running script many times a second. A longer gap than this is a pause of the node itself."""
+
 TOO_LARGE: Final = f"the calls and the result of the script have more than {MAX_RECORD_BYTES} bytes"
 
 

@@ -17,7 +17,7 @@ from raftkv.kv.batch import Batch, SessionBatch
 from raftkv.kv.commands.functions import CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import SCRIPT_MARKER, Eval
 from raftkv.kv.scripts.dry_run import DryRun, Subscribers, size_without_records
-from raftkv.kv.scripts.interpreter import SERVICE_FACTOR, Interpreter, allowance_ms
+from raftkv.kv.scripts.interpreter import PAUSE_MS, SERVICE_FACTOR, Interpreter, allowance_ms
 from raftkv.kv.versions.rules import RULES
 from raftkv.router.interfaces import ReplicaInterface, RunInBackground
 
@@ -39,6 +39,9 @@ class DryRuns:
         self._attached = False
         self.running = False
         self.started_ms = 0
+        self._ticked_ms = 0
+        self._counted_ms = 0
+        """How long the dry run had taken at `_ticked_ms`, without pauses."""
         self._excluded_before_ms = 0.0
         self._run: DryRun | None = None
         """The running dry run, which its thread updates."""
@@ -99,6 +102,7 @@ class DryRuns:
                 raise error
 
         self.running, self.started_ms, self._run = True, now_ms, run
+        self._ticked_ms, self._counted_ms = now_ms, 0
         self._excluded_before_ms = self._interpreter.excluded_ms
         self._background(lambda: machine.dry_run(term, batch, run), finish)
 
@@ -118,6 +122,14 @@ class DryRuns:
         """Whether that is a function, or the code of a library."""
         return isinstance(self.current, CallFunction | LoadLibraries)
 
+    def tick(self, now_ms: int) -> None:
+        """Count the time since the last tick."""
+        self._counted_ms = self._elapsed_ms(now_ms)
+        self._ticked_ms = now_ms
+
+    def _elapsed_ms(self, now_ms: int) -> int:
+        return self._counted_ms + min(now_ms - self._ticked_ms, PAUSE_MS)
+
     def overtime_ms(self, now_ms: int) -> int:
         """Return how long the running dry run has taken, beyond the allowance for the scripts that have finished.
 
@@ -126,7 +138,7 @@ class DryRuns:
         excluded_ms = self._interpreter.excluded_ms - self._excluded_before_ms
         discount_ms = int(excluded_ms * SERVICE_FACTOR / (SERVICE_FACTOR + 1))
         finished = 0 if self._run is None else len(self._run.records)
-        return now_ms - self.started_ms - max(allowance_ms(finished), discount_ms)
+        return self._elapsed_ms(now_ms) - max(allowance_ms(finished), discount_ms)
 
     def kill(self, function: bool = False) -> bool:
         """Abort the running script, or with `function` the running function. Return whether there is one."""

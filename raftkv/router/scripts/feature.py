@@ -108,6 +108,7 @@ class Scripts(Feature):
             self.on_kill_answered(connection_id)
 
     def tick(self, now_ms: int) -> None:
+        self.dry_runs.tick(now_ms)
         self._progress.tick(now_ms)
 
     def connection_closed(self, connection: Connection) -> None:

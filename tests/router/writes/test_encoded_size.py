@@ -148,7 +148,9 @@ def test_short_scripts_of_a_transaction_do_not_make_the_leader_busy():
     harness.router.run_scripts_in(shared_process(), lambda work, done: held.append(work))
     harness.do(words(["RAFTKV.EXEC", 0, *[3, "EVAL", "return 1", 0] * 200]))
     held.pop()()
-    harness.pass_time(BUSY_AFTER_MS + 199 * SCRIPT_ALLOWANCE_MS)
+    for _ in range(10):
+        harness.pass_time(BUSY_AFTER_MS // 10)
+    harness.pass_time(199 * SCRIPT_ALLOWANCE_MS)
     assert settle(harness, "GET k", connection=2) == [None]
     harness.pass_time(2 * SCRIPT_ALLOWANCE_MS)
     assert settle(harness, "GET k", connection=2) == [BUSY]
