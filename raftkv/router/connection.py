@@ -25,6 +25,7 @@ from typing import Final, cast
 from msgspec import Struct
 
 from raftkv.kv.acl.users import DEFAULT
+from raftkv.kv.command import Kind
 from raftkv.kv.replies import MUTED, Failure, Pushes, Reply, Simple
 from raftkv.raft.types import Index, Term
 from raftkv.router.consistency import LINEARIZABLE, QUORUM, Level
@@ -83,6 +84,8 @@ class OpenReads(Struct, gc=False):
     last_ticket: int
     requests: Sequence[Sequence[bytes]] | dict[int, Sequence[bytes]]
     """Consecutive reads or, by their position in its reply, the reads of one transaction."""
+    kinds: Sequence[Kind] = ()
+    """If given, the kind of each request, because some are writes among or after reads."""
 
 
 _LAST_TICKET: Final = attrgetter("last_ticket")

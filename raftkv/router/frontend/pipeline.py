@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, cast
 
 from raftkv.kv.added_commands import ADDED_IN, full_name
-from raftkv.kv.command import Command, ConnectionCommand, Kind, Spec, UserChange
+from raftkv.kv.command import Command, ConnectionCommand, Spec, UserChange
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.table import parse_request, spec_of
 from raftkv.kv.replies import CommandError, Failure
@@ -203,8 +203,9 @@ class PipelineDispatcher:
             return Wait.WRITES
         if route is not _WRITE:
             connection.open_reads.append(OpenReads(connection.next_ticket - 1, requests[position : position + count]))
-        elif count > 1 and len({*map(type, run)}) > 1:
-            _note_point_reads(connection, run, requests[position : position + count])
+        elif connection.open_reads or (count > 1 and len({*map(type, run)}) > 1):
+            issued, kinds = requests[position : position + count], [command.kind for command in run]
+            connection.open_reads.append(OpenReads(connection.next_ticket - 1, issued, kinds))
         pending.position += count
         return None
 
@@ -235,14 +236,6 @@ class PipelineDispatcher:
             self.local.answer_after_read(connection, command, pending.deadline_ms)
         else:
             self.local.users.change(connection, cast("UserChange", command), pending.deadline_ms, refusal)
-
-
-def _note_point_reads(connection: Connection, run: list[Command], requests: list[list[bytes]]) -> None:
-    """Record the reads among the writes of `run`, which has just been issued."""
-    first_ticket, read = connection.next_ticket - len(run), Kind.READ
-    for offset, command in enumerate(run):
-        if command.kind is read:
-            connection.open_reads.append(OpenReads(first_ticket + offset, [requests[offset]]))
 
 
 def _begin_wait(connection: Connection, wait: Wait) -> None:

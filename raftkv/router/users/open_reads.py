@@ -4,14 +4,16 @@ A request is checked when it is dispatched, but a read sees a later state. So a 
 revocation would return a value that was written after it. That node applies the revocation before the value, and so
 learns of it before the reply is delivered.
 
-Invariant: only the replies to reads are replaced. A write has been applied by then, and keeps its reply. So does a
-transaction with a write, which may have deleted what it has read.
+Invariant: only the replies to reads are replaced. A write has been applied by then, and keeps its reply. So do a
+transaction with a write, and a read of keys that later writes in flight change: the reply may be the data's only copy.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from raftkv.kv.command import Kind
+from raftkv.kv.commands.table import keys_of, spec_of
 from raftkv.kv.replies import Failure, Reply
 from raftkv.router.connection import UNFINISHED, Connection
 from raftkv.router.long_requests import LongRequest
@@ -24,14 +26,21 @@ Objection = Callable[[LongRequest], Failure | None]
 def check_again(connection: Connection, objection: Objection) -> None:
     """Have each undelivered reply to a read replaced, if there is an `objection` once that reply is ready."""
     connection.leave_fast_path()
-    for reads in connection.open_reads:
+    written_later: set[bytes] = set()
+    for reads in reversed(connection.open_reads):
         if isinstance(reads.requests, dict):
             connection.convert(reads.last_ticket, _check_transaction(reads.requests, objection))
             continue
         first_ticket = reads.last_ticket + 1 - len(reads.requests)
-        for ticket, request in enumerate(reads.requests, first_ticket):
-            if not connection.has_delivered(ticket):
-                connection.convert(ticket, _check_read(request, objection))
+        for offset in reversed(range(len(reads.requests))):
+            if connection.has_delivered(first_ticket + offset):
+                break
+            request = reads.requests[offset]
+            keys = keys_of(spec_of(request), request)
+            if reads.kinds and reads.kinds[offset] is Kind.WRITE:
+                written_later.update(keys)
+            elif not keys or not written_later.issuperset(keys):
+                connection.convert(first_ticket + offset, _check_read(request, objection))
     connection.open_reads.clear()
 
 

@@ -44,6 +44,9 @@ def replies_after(change, pipeline, user="app", **settings):
         ("INCR calls, HVALS config", [1, "NOPERM"]),
         ("INCR calls, HVALS config, INCR calls", [1, "NOPERM", 2]),
         ("INCR calls, HGET config token, GET calls, INCR calls", [1, "NOPERM", b"1", 2]),
+        ("HSET config a b, HVALS config, INCR calls", [1, "NOPERM", 1]),
+        ("INCR calls, EXISTS config calls, INCR calls", [1, "NOPERM", 2]),
+        ("HVALS config, DEL config", ["NOPERM", "NOPERM"]),
         ("HVALS config, AUTH writer pw, HVALS config", ["NOPERM", OK, NEW]),
         ("XREAD STREAMS events 0", ["NOPERM"]),
         ("XREAD BLOCK 0 STREAMS events 0", ["NOPERM"]),
@@ -61,6 +64,12 @@ def test_a_withdrawn_read_is_checked_too():
 def test_applied_writes_keep_their_replies(change):
     assert replies_after(change, "INCR other, HVALS config, INCR other") == [1, "NOPERM", 2]
     assert replies_after(change, "MULTI, ECHO x, HVALS config, DEL config, EXEC")[-1] == [b"x", NEW, 1]
+
+
+@pytest.mark.parametrize("change", [REVOKE, "ACL DELUSER app"])
+def test_a_read_keeps_its_reply_if_its_pipeline_has_deleted_the_data(change):
+    assert replies_after(change, "INCR calls, HVALS config, DEL config") == [1, NEW, 1]
+    assert replies_after(change, "INCR calls, HGET config token, HDEL config token") == [1, b"new", 1]
 
 
 def test_a_transaction_without_writes_is_checked():
