@@ -16,7 +16,7 @@ from tests.router import test_stopping
 @plant("shutdown-drains", by=Checks((test_stopping.test_a_pipeline_in_flight_is_finished,)))
 def a_stopping_node_closes_inside_a_pipeline(patch: pytest.MonkeyPatch) -> None:
     """The client resends the part that took effect."""
-    patch.setattr(Stopping, "_may_be_in_pipeline", lambda self, connection: False)
+    patch.setattr(Stopping, "_may_be_in_pipeline", lambda self, connection, request: False)
 
 
 @plant("shutdown-drains", by=Checks((test_stopping.test_a_wait_at_the_end_of_a_pipeline_gets_the_error,)))

@@ -97,6 +97,14 @@ def test_an_idle_connection_is_served_if_its_pipeline_may_continue(input_bytes, 
     assert settle(node, "INCR n", connection=2) == ([1], False)
 
 
+def test_a_large_request_is_served_because_its_pipeline_may_have_begun():
+    """redis-py sends the INCR first, and would repeat it after a closed connection."""
+    node = leader()
+    settle(node, "INCR n")
+    node.router.drain()
+    assert settle(node, "SET k " + "x" * WRITE_BUFFER_BYTES) == ([OK], False)
+
+
 @pytest.mark.parametrize("greeting", ["HELLO 2", "HELLO 3", "RAFTKV.READ"])
 @pytest.mark.parametrize("request_", ["INCR n", "BRPOP q 0"])
 def test_raftkvs_clients_keep_their_definite_error(greeting, request_):
@@ -126,6 +134,14 @@ def test_ioredis_is_refused_while_it_watches(is_answered):
         node.confirm()
     node.router.drain()
     assert settle(node, "GET n") == ([OK, STOPPING], False)
+
+
+def test_ioredis_is_refused_after_multi():
+    """It would resend the command outside the transaction."""
+    node = leader()
+    settle(node, "CLIENT SETINFO LIB-NAME ioredis", "MULTI")
+    node.router.drain()
+    assert settle(node, "INCR n") == ([STOPPING], False)
 
 
 def test_a_wait_after_a_full_buffer_gets_the_error():

@@ -8,7 +8,7 @@ resend their whole pipeline, even the part that was answered. So the node finish
     the request                                             the node
     ------------------------------------------------------  ----------------------------------------------------
     comes from raftkv's own client, or follows a refusal    refuses it
-    would be resent without its WATCH                       refuses it
+    would be resent without its WATCH or MULTI              refuses it
     is a blocking command, sent alone, that finds nothing   closes the connection
     begins a pipeline, or is sent alone                     closes the connection, without executing any of it
     arrived before the stop, or may continue a pipeline     serves it until `FINISH_MS`, and refuses it after that
@@ -50,10 +50,12 @@ def _resends_only_unanswered(connection: Connection) -> bool:
     return connection.library.startswith(b"ioredis")
 
 
-def _would_lose_watch(connection: Connection) -> bool:
-    """ioredis resends a transaction without the WATCH that was answered before. Its older releases send no name."""
-    may_watch = bool(connection.transaction.watched) or not connection.is_plain  # its WATCH may be in flight
-    return may_watch and (_resends_only_unanswered(connection) or not connection.library)
+def _would_break_transaction(connection: Connection) -> bool:
+    """ioredis resends a transaction without the WATCH or MULTI that was answered. Its older releases send no name."""
+    transaction = connection.transaction
+    may_watch = bool(transaction.watched) or not connection.is_plain  # its WATCH may be in flight
+    has_begun = may_watch or transaction.items is not None
+    return has_begun and (_resends_only_unanswered(connection) or not connection.library)
 
 
 class Stopping:
@@ -111,10 +113,10 @@ class Stopping:
         if connection in self._refused or _REPLICATED.isdisjoint(names):
             return True
         asks_for_job = requests[0][0].lower() in _BLOCKING
-        if self._may_be_in_pipeline(connection) or (self.awaits_workers and not asks_for_job):
+        if self._may_be_in_pipeline(connection, requests[0]) or (self.awaits_workers and not asks_for_job):
             self._has_served = True
             return True
-        if _would_lose_watch(connection):
+        if _would_break_transaction(connection):
             self._refused.add(connection)
             return True
         self._closing.add(connection)
@@ -122,7 +124,7 @@ class Stopping:
         connection.mark_dirty()
         return False
 
-    def _may_be_in_pipeline(self, connection: Connection) -> bool:
+    def _may_be_in_pipeline(self, connection: Connection, request: Sequence[bytes]) -> bool:
         """The protocol does not mark the end of a pipeline. A request that has waited in the server counts too."""
         socket = self._socket_of(connection.id)
         if connection.output_full or (socket is not None and socket.input_bytes):
@@ -131,7 +133,8 @@ class Stopping:
             return False
         if connection.in_flight:
             return True
-        return self._follows_full_buffer(connection) and connection.command.lower() != b"exec"
+        fills_buffer = sum(map(len, request)) >= WRITE_BUFFER_BYTES  # redis-py first sends what precedes such a request
+        return (fills_buffer or self._follows_full_buffer(connection)) and connection.command.lower() != b"exec"
 
     def _follows_full_buffer(self, connection: Connection) -> bool:
         socket = self._socket_of(connection.id)
