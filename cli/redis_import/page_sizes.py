@@ -16,8 +16,9 @@ SOURCE_PAGE_BYTES: Final = PAGE_BYTES // 4
 _FRAMING_BYTES: Final = 8
 _CAUTIOUS_PAGES: Final = 2000
 """A list or stream with larger elements ahead is read in about this many pages, which limits the round trips."""
-_MIN_CAUTIOUS_COUNT: Final = 16
-"""Such a page has at least this many elements if the source has room. Reading them singly would delay the cutover."""
+_CAUTIOUS_PAGES_WITH_ROOM: Final = 150
+_MIN_COUNT_WITH_ROOM: Final = 16
+"""Pages are larger if the source has room. A slow read delays the cutover, and gives a list more time to change."""
 
 
 def reply_bytes(items: Sequence[bytes]) -> int:
@@ -48,7 +49,10 @@ class OrderedPageSize(PageSize):
 
     def __init__(self, length: int, total_bytes: int, *, has_room: bool) -> None:
         super().__init__(SOURCE_PAGE_BYTES)
-        self._cautious_count = max(length // _CAUTIOUS_PAGES, _MIN_CAUTIOUS_COUNT if has_room else 1)
+        if has_room:
+            self._cautious_count = max(length // _CAUTIOUS_PAGES_WITH_ROOM, _MIN_COUNT_WITH_ROOM)
+        else:
+            self._cautious_count = max(length // _CAUTIOUS_PAGES, 1)
         self._unread = length
         self._unread_bytes = total_bytes
 

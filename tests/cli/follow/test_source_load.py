@@ -106,6 +106,11 @@ def test_a_queue_with_a_few_large_jobs_is_not_read_one_job_at_a_time(tmp_path, m
     assert len(read_queue(tmp_path, sizes, maxmemory)) < len(sizes) / 10
 
 
+def test_a_long_queue_whose_jobs_have_grown_takes_few_round_trips(tmp_path):
+    """A plain import fails unless it reads a whole list between two changes."""
+    assert len(read_queue(tmp_path, [*[100] * 15_000, *[1000] * 3000], 0)) < 200
+
+
 @pytest.mark.parametrize(("maxmemory", "rule"), [("8mb", "+info"), (0, "-info")])
 def test_very_large_jobs_are_read_singly_unless_the_source_is_known_to_have_room(tmp_path, maxmemory, rule):
     pages = read_queue(tmp_path, [*[100] * 600, *[300_000] * 16], maxmemory, rule)
