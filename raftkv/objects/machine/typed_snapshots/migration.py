@@ -32,8 +32,8 @@ class _Scalar:
     original: Any
 
     def __eq__(self, other: object) -> bool:
-        if isinstance(self.original, Enum):  # a renumbered IntEnum's member equals the old number of another
-            return other is self.original if type(other) is type(self.original) else super().__eq__(other)
+        if isinstance(self.original, Enum):  # an IntEnum's member compares by value, even if it has been renumbered
+            return super().__eq__(other) if isinstance(other, _SCALARS) else other is self.original
         if isinstance(other, Enum) and type(self.original) in _SCALARS:  # the new class does not name its enum
             other = other.value
         return bool(self.original == other) or super().__eq__(other)
