@@ -227,7 +227,8 @@ def test_a_waiting_call_fails_when_the_node_has_stopped(make_node: MakeNode) -> 
         async with node:
             waiting = asyncio.create_task(jobs.get(timeout=100))
             await jobs.length()
-        with pytest.raises(raftkv.Unavailable, match="closed"):
+        # The outcome is uncertain if the pop was sent just as the node closed the connection.
+        with pytest.raises((raftkv.Unavailable, raftkv.Uncertain), match="closed"):
             await waiting
         with pytest.raises(raftkv.Unavailable):
             await jobs.length()
