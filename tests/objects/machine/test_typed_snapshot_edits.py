@@ -191,6 +191,7 @@ def test_a_hook_distinguishes_the_members_of_a_renumbered_enum(base, values):
     def hook(saved):
         low, high = saved["part"]
         assert low != high
+        assert (high == Decimal(2)) is (second == 2)
         assert [member for member in new if high == member] == [new.HIGH if base is Enum else new(second)]
         return {"part": [new.HIGH if value == second else new.LOW for value in (low, high)]}
 

@@ -33,7 +33,7 @@ class _Scalar:
 
     def __eq__(self, other: object) -> bool:
         if isinstance(self.original, Enum):  # an IntEnum's member compares by value, even if it has been renumbered
-            return super().__eq__(other) if isinstance(other, _SCALARS) else other is self.original
+            return (other is self.original and not isinstance(other, _SCALARS)) or super().__eq__(other)
         if isinstance(other, Enum) and type(self.original) in _SCALARS:  # the new class does not name its enum
             other = other.value
         return bool(self.original == other) or super().__eq__(other)
