@@ -271,7 +271,9 @@ class Transactions:
             return
         members = [item for item in items if isinstance(item, (Read, Write))]
         commands = encode_commands(members)
-        if members and len(transaction.reads) == len(members):  # with a write, its reply may be the only copy
+        if len(transaction.reads) < len(members):  # it may delete what it has read, or what was read before it
+            connection.open_reads.clear()
+        elif members:
             connection.open_reads.append(OpenReads(connection.next_ticket, transaction.reads))
         size, watches = len(commands) + transaction.watched_size, transaction.watched
         transaction.abandon()

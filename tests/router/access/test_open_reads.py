@@ -3,6 +3,7 @@
 import pytest
 
 from raftkv.kv.replies import OK, Failure
+from raftkv.router.frontend.transactions import QUEUED
 from raftkv.router.users import control
 from tests.router.access.users import Users
 
@@ -45,7 +46,8 @@ def replies_after(change, pipeline, user="app", **settings):
         ("INCR calls, HVALS config, INCR calls", [1, "NOPERM", 2]),
         ("INCR calls, HGET config token, GET calls, INCR calls", [1, "NOPERM", b"1", 2]),
         ("HSET config a b, HVALS config, INCR calls", [1, "NOPERM", 1]),
-        ("INCR calls, EXISTS config calls, INCR calls", [1, "NOPERM", 2]),
+        ("INCR calls, EXISTS config other, INCR calls", [1, "NOPERM", 2]),
+        ("MULTI, INCR calls, EXEC, HVALS config", [OK, QUEUED, [1], "NOPERM"]),
         ("HVALS config, DEL config", ["NOPERM", "NOPERM"]),
         ("HVALS config, AUTH writer pw, HVALS config", ["NOPERM", OK, NEW]),
         ("XREAD STREAMS events 0", ["NOPERM"]),
@@ -70,6 +72,29 @@ def test_applied_writes_keep_their_replies(change):
 def test_a_read_keeps_its_reply_if_its_pipeline_has_deleted_the_data(change):
     assert replies_after(change, "INCR calls, HVALS config, DEL config") == [1, NEW, 1]
     assert replies_after(change, "INCR calls, HGET config token, HDEL config token") == [1, b"new", 1]
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "expected"),
+    [
+        ("SET job work, MGET job other, DEL job", [OK, [b"work", None], 1]),
+        ("INCR calls, HVALS config, FLUSHDB", [1, NEW, OK]),
+        ("INCR calls, HVALS config, MULTI, DEL config, EXEC", [1, NEW, OK, QUEUED, [1]]),
+        ("MULTI, HVALS config, XLEN events, EXEC, DEL config", [OK, QUEUED, QUEUED, [NEW, "NOPERM"], 1]),
+    ],
+)
+def test_other_ways_to_take_data_lose_nothing(pipeline, expected):
+    assert replies_after(REVOKE, pipeline) == expected
+
+
+@pytest.mark.parametrize(
+    ("write", "expected"),
+    [("DEL config", NEW), ("RAFTKV.EXEC 0 2 DEL config", NEW), ("INCR calls", "NOPERM"), ("UNKNOWN x", "NOPERM")],
+)
+def test_a_write_in_a_session_counts_like_any_other(write, expected):
+    session = "ab" * 16
+    pipeline = f"RAFTKV.SESSION {session}, HVALS config, RAFTKV.ONCE {session} 1 0 {write}"
+    assert replies_after(REVOKE, pipeline)[1] == expected
 
 
 def test_a_transaction_without_writes_is_checked():
