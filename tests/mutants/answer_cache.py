@@ -125,7 +125,7 @@ def answers_survive_a_failure(patch):
     patch.setattr(Server, "_on_failure", lambda server, error: server.stop())
 
 
-@_caught_by(test_cached_reads.test_a_forked_child_asks_its_node_again, True)
+@_caught_by(test_cached_reads.test_a_forked_child_asks_its_node_again)
 def answers_survive_a_fork(patch):
     """A child reads its copy of the parent's cache."""
     patch.setattr(dictionary, "process_flag", lambda: b"\1")

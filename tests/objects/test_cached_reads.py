@@ -1,10 +1,10 @@
 """Cached reads of real embedded nodes equal uncached ones, whatever happens to the data or the nodes."""
 
 import asyncio
-import ctypes
 import json
 import os
 import random
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -223,16 +223,26 @@ def test_readers_beside_a_writer_never_go_back(make_node, monkeypatch, request, 
         reader.result()
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-@pytest.mark.parametrize("runs_hooks", [True, False] if sys.platform == "linux" else [True])
-def test_a_forked_child_asks_its_node_again(runs_hooks):
-    """Also after a fork in C. No entry would ever reach its copy of the cache."""
+def check_forked_child(fork):
+    """No entry would ever reach its copy of the cache."""
     node = DrivenNode("HSET d a 1")
     assert node.items["a"] == 1
     node.state = local_reads.LocalReader(lambda: None, {})  # a real node knows that it is in another process
     for read in (lambda: node.items["a"], lambda: node.items.get("a"), lambda: "a" in node.items):
-        assert is_refused_in_a_child(read, os.fork if runs_hooks else ctypes.PyDLL(None).fork)
+        assert is_refused_in_a_child(read, fork)
         assert read() == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_asks_its_node_again():
+    check_forked_child(os.fork)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reveals a fork that runs no hooks")
+def test_a_child_forked_in_c_asks_its_node_again(pytestconfig):
+    """It needs a process without other threads: such a child hangs if one of them was waiting for the GIL."""
+    program = f"import ctypes, {__name__} as tests; tests.check_forked_child(ctypes.PyDLL(None).fork)"
+    subprocess.run([sys.executable, "-c", program], cwd=pytestconfig.rootpath, timeout=60, check=True)
 
 
 def test_a_closed_node_has_no_cache_although_another_continues():
