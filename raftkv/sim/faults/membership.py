@@ -115,8 +115,10 @@ def handle_orphans(context: FaultContext) -> None:
 
     A node without a log restarts and joins through another member. A removed node becomes a spare machine. Without a
     founding id, a node whose fellow members have all been replaced cannot distinguish its cluster from a second one.
+    Only the leader can tell it that it was removed, so a follower that accepts its connection is of no use.
     """
     members = context.member_names
+    leaders = {node.name for node in _leading(context)} & members
     silent = {
         node.name for node in context.nodes if node.name in context.left_out and node.disk_slowdown != "slow_disk"
     }
@@ -124,7 +126,7 @@ def handle_orphans(context: FaultContext) -> None:
         if not node.alive or node.name in members | context.left_out:
             continue
         strangers = {other.name for other in context.nodes if other.alive and other.origin().contradicts(node.origin())}
-        if node.known_peers & (members - silent - strangers):
+        if node.known_peers & (members - silent - strangers) and leaders.isdisjoint(strangers):
             continue
         context.trace.note(node.name, "knows no member")
         node.spare = node.repair is not None or node.replica.raft.last_index > 0
