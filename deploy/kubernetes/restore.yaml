@@ -22,7 +22,7 @@ items:
           type: RuntimeDefault
       containers: &containers
         - name: raftkv
-          image: raftkv:0.7.1
+          image: raftkv:0.8.0
           command: [sleep, infinity]
           workingDir: /var/lib/raftkv
           securityContext:
