@@ -18,7 +18,7 @@ from tests.e2e.cluster import Cluster
 
 pytestmark = pytest.mark.harmless
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/redis-programs.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/job-queues.md"
 
 
 @pytest.mark.parametrize("strategy", [FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter])
