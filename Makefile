@@ -151,7 +151,7 @@ test-lowest:
 test-released: install
 	$(BIN)/python -m tests.compat.released $(RELEASES) --dist worksteal -n $(TESTERS) $(PYTEST_ARGS)
 
-# CONTRIBUTING.md lists the programs that this needs. The namespaces have no route, and end with their part.
+# tests/README.md lists the programs that this needs. The namespaces have no route, and end with their part.
 test-deploy: install
 	podman build --file deploy/Dockerfile --tag raftkv:0.8.0 .
 	$(if $(filter systemd,$(PARTS)),podman build --tag raftkv-machine tests/deploy/live)

@@ -19,8 +19,8 @@ OTHER_STEPS = {
     r"actionlint": "install actionlint",
     r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",
-    r"NEWER_REDIS_SERVERS": "set NEWER_REDIS_SERVERS (see CONTRIBUTING.md)",
-    r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see CONTRIBUTING.md)",
+    r"NEWER_REDIS_SERVERS": "set NEWER_REDIS_SERVERS (see tests/README.md)",
+    r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see tests/README.md)",
 }
 
 

@@ -1,4 +1,4 @@
-"""Where the data files of other projects are. CONTRIBUTING.md says how to get them."""
+"""Where the data files of other projects are. tests/README.md says how to get them."""
 
 import os
 from pathlib import Path

@@ -70,7 +70,7 @@ def test_source_files_named_in_the_manual_exist():
     sources = [path.as_posix() for tree in TREES for path in (ROOT / tree).rglob("*.py")]
     missing = [
         f"{page.relative_to(ROOT)}: {name}"
-        for page in [*(ROOT / "docs").rglob("*.md"), ROOT / "CONTRIBUTING.md"]
+        for page in [*(ROOT / "docs").rglob("*.md"), ROOT / "CONTRIBUTING.md", ROOT / "tests/README.md"]
         for name in re.findall(r"`(\w+/[\w/]+\.py)`", prose(page))
         if not any(source.endswith(f"/{name}") for source in sources)
     ]
