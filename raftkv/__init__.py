@@ -6,7 +6,8 @@ This package exports the public API: `connect` and `connect_async`, the embedded
 For applications::
 
     client/           the blocking and asyncio clients
-    objects/          the embedded node, replicated objects, state machines and PySyncObj support
+    objects/          replicated objects, state machines and PySyncObj support
+    embedded/         runs a node inside a program
     coordination/     leases, the registry, watches, locks, elections, semaphores and barriers
     tasks/            tasks, their schedules and the worker
     fs/               the file system, for fsspec

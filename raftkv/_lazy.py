@@ -21,9 +21,14 @@ _FROM_TASKS: Final = frozenset({"Fail", "Job", "Retry", "SoftTimeout", "Tasks"})
 def lazy_exports(package: str, modules: dict[str, str]) -> tuple[Callable[[str], object], Callable[[], list[str]]]:
     """Return the `__getattr__` and `__dir__` of `package`, which import its submodules on first use.
 
-    `modules` maps each submodule to the names that the package exports from it, separated by spaces.
+    `modules` maps each submodule to the names that the package exports from it, separated by spaces. A module
+    of another package is given by its full name.
     """
-    homes = {name: f"{package}.{module}" for module, names in modules.items() for name in names.split()}
+    homes = {
+        name: module if module.startswith("raftkv.") else f"{package}.{module}"
+        for module, names in modules.items()
+        for name in names.split()
+    }
 
     def attribute(name: str) -> object:
         if name in homes:

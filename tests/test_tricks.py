@@ -27,7 +27,7 @@ TRICKS = {
         "raftkv/fs/transaction.py": "a library's threads join their caller's transaction",
         "raftkv/fs/unwinding.py": "discards a file that a library closes after a failed write",
         "raftkv/objects/machine/state.py": "replay needs the same recursion limit on every replica",
-        "raftkv/objects/rerun.py": "a notebook's last close() frees the directory, although its history has older nodes",
+        "raftkv/embedded/rerun.py": "a notebook's last close() frees the directory, although its history has older nodes",
         "raftkv/objects/syncobj/calls.py": "PySyncObj's decorators add versioned methods to the class body",
         "raftkv/objects/syncobj/syncobj.py": "a `destroy` that is assigned to a live object must run only once",
         "raftkv/tasks/execution.py": "leaves the worker's frames out of a task's traceback",
@@ -42,7 +42,7 @@ TRICKS = {
     "native code": {
         "raftkv/lua/confinement.py": "the seccomp filter contains an unpatched Lua",
         "raftkv/lua/string_hash.py": "similar strings would take quadratic time",
-        "raftkv/objects/run.py": "a forked child must never close its parent's database",
+        "raftkv/embedded/run.py": "a forked child must never close its parent's database",
         "raftkv/server/process/malloc.py": "mallopt saves memory",
         "raftkv/storage/state/after_fork.py": "RocksDB's threads do not survive a fork",
         "raftkv/tasks/child.py": "prctl ends a child with its worker",
@@ -60,7 +60,7 @@ TRICKS = {
     "internals": {
         "raftkv/backup/sftp_files.py": "paramiko's own pipelining loses errors, and its prefetching is unbounded",
         "raftkv/fs/unclosed.py": "a finalizer cannot safely take the locks of threading",
-        "raftkv/objects/node.py": "detects that gevent or eventlet has replaced threads",
+        "raftkv/embedded/node.py": "detects that gevent or eventlet has replaced threads",
         "raftkv/server/tls.py": "the certificate chain is public only from Python 3.13",
         "raftkv/tasks/django_connections.py": "renews the connections of asgiref's thread",
     },
@@ -69,7 +69,7 @@ TRICKS = {
 WITHOUT_A_SIGN = {
     "raftkv/forks.py": "has the kernel zero a flag at a fork, because getpid costs more than a cached read",
     "raftkv/lua/unread_calls.lua": "rewrites scripts, so that long loops need not wait for each reply",
-    "raftkv/objects/at_exit.py": "relies on the order of finalizers, so that exit handlers can still write",
+    "raftkv/embedded/at_exit.py": "relies on the order of finalizers, so that exit handlers can still write",
     "raftkv/objects/machine/hidden_state.py": "examines users' classes and modules for undeclared state",
     "raftkv/objects/values/unknown_fields.py": "tracks records by identity, so that they keep their unknown fields",
     "raftkv/storage/state/blob_files.py": "parses RocksDB's debug text, the only list of blob files",

@@ -24,7 +24,7 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.membership.join import MemberInfo
-from raftkv.node.assembly import Node
+from raftkv.node.assembly import NodeAssembly
 from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
@@ -104,7 +104,7 @@ class Lockstep:
 
 
 class LockstepNode:
-    """A `Node` whose timers, sockets and WAL writer thread are replaced by the cluster's queue.
+    """A `NodeAssembly` whose timers, sockets and WAL writer thread are replaced by the cluster's queue.
 
     The files that it opens are registered in `files`, which closes them.
     """
@@ -146,7 +146,7 @@ class LockstepNode:
             flushes=(),
             wait_for_wal=lambda: None,
         )
-        self.node = Node(
+        self.node = NodeAssembly(
             Raft(Config(), stored_state(identity, self._wal, machine, None), rng),
             NodeStorage(disk=disk, wal=self._wal, log=self, state=state, machine=machine),
             NodeConfig(member=MemberInfo(incarnation=1, peer_address=f"{name}:1"), replica=SETTINGS),

@@ -4,7 +4,7 @@ The server, the simulator and the lockstep benchmark all run this package. Each 
 timers and I/O. Nothing here opens a socket, starts a thread or reads a system clock.
 
 - `interfaces`: what a runtime must supply, and the node's configuration.
-- `assembly`: `Node`, which creates the components and connects them.
+- `assembly`: `NodeAssembly`, which creates the components and connects them.
 - `driver`: the loop iteration and the tick timer. Its docstring gives the order of an iteration.
 - `peer_events`: passes peer messages and connection changes to the components.
 - `health`: the health reports that nodes exchange.

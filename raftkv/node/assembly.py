@@ -71,7 +71,7 @@ from raftkv.shards.local_group import ShardContext
 from raftkv.shards.service import ShardService
 
 
-class Node:
+class NodeAssembly:
     """An assembled node. The constructor blocks while it records this start in the data directory.
 
     The runtime calls `start` once, and then delivers input:

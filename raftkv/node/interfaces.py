@@ -59,7 +59,7 @@ class NodeRuntime(Struct, frozen=True, kw_only=True):
     on_peer_health: Callable[[NodeId], None] = lambda node: None
     """Called after each health report from a member."""
     send_to_group: Callable[[str, GroupMessage], bool] = lambda address, message: False
-    """Like `send`, to the peer address of a node in any group. That node's runtime calls `Node.shards.received`."""
+    """Like `send`, to the peer address of a node in any group. Its runtime calls `NodeAssembly.shards.received`."""
 
     # Clients.
     reply: ReplyCallback

@@ -17,6 +17,7 @@ from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.replies import as_integer
 from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, ThreadBackend, waiting
 from raftkv.coordination.watch import AsyncWatch, Watch
+from raftkv.embedded.listener import Listener, check_callback, reporting
 from raftkv.errors import (
     ChangesMissed,
     HistoryCompacted,
@@ -28,7 +29,6 @@ from raftkv.errors import (
 )
 from raftkv.events import event_logger
 from raftkv.objects.dict_keys import to_key
-from raftkv.objects.listener import Listener, check_callback, reporting
 from raftkv.objects.values.json_values import JsonValues
 
 Value = TypeVar("Value")

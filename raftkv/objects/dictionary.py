@@ -35,6 +35,7 @@ from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
 from raftkv.client.source import Source
 from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, Watch
+from raftkv.embedded.listener import Listener, check_callback
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
 from raftkv.events import event_logger
 from raftkv.forks import process_flag
@@ -56,7 +57,6 @@ from raftkv.objects.dict_cache import item_key, scalar_in, unchanged_scalars
 from raftkv.objects.dict_keys import Key, sought_field, to_field, to_key
 from raftkv.objects.dict_scan import read_locally, read_page
 from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
-from raftkv.objects.listener import Listener, check_callback
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 if TYPE_CHECKING:

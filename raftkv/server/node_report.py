@@ -6,7 +6,7 @@ import contextlib
 import shutil
 
 from raftkv.codec.status import Listener, NodeReport
-from raftkv.node.assembly import Node
+from raftkv.node.assembly import NodeAssembly
 from raftkv.server.backup_schedule import BackupSchedule
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import NodeSettings
@@ -14,7 +14,7 @@ from raftkv.storage.wal.writer import WalWriter
 
 
 def node_report(
-    settings: NodeSettings, node: Node, clients: ClientServer, log: WalWriter, backups: BackupSchedule | None
+    settings: NodeSettings, node: NodeAssembly, clients: ClientServer, log: WalWriter, backups: BackupSchedule | None
 ) -> NodeReport:
     """Return the current report of `node`."""
     free_bytes = total_bytes = None
@@ -44,7 +44,7 @@ def node_report(
     )
 
 
-def _listeners(settings: NodeSettings, node: Node) -> list[Listener]:
+def _listeners(settings: NodeSettings, node: NodeAssembly) -> list[Listener]:
     tls = settings.tls
     encrypted = tls is not None and not tls.optional
     found = []

@@ -16,7 +16,7 @@ from typing import Final
 from raftkv.codec.handshake import Hello
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, StorageError
 from raftkv.events import event_logger
-from raftkv.node.assembly import Node
+from raftkv.node.assembly import NodeAssembly
 from raftkv.node.shutdown import POLL_MS
 from raftkv.recovery.fork import record_intent
 from raftkv.server.http import AdminPages, AdminServer, Check
@@ -89,7 +89,7 @@ class Server:
         # Created in this order. A failed start leaves the later ones unset.
         self._directory: DataDirectory | None = None
         self._io: NodeIo | None = None
-        self._node: Node | None = None
+        self._node: NodeAssembly | None = None
         self._readiness: Readiness | None = None
 
     async def serve(self, listening: Callable[[], object] = lambda: None) -> int:

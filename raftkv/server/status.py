@@ -22,7 +22,7 @@ from raftkv.codec.peer_messages import Health
 from raftkv.codec.status import AutopilotStatus, ClusterStatus, NodeStatus
 from raftkv.history.keeper import Keeper
 from raftkv.kv.log_clock import TOLERANCE_MS
-from raftkv.node.assembly import Node
+from raftkv.node.assembly import NodeAssembly
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, NodeId
 from raftkv.router.frontend.commands.info import Counts
@@ -82,7 +82,7 @@ class StatusReporter:
         self._data_dir = "" if settings.data_dir is None else str(settings.data_dir.absolute())
         self._run_id = secrets.token_hex(20)
 
-    def attach(self, node: Node) -> None:
+    def attach(self, node: NodeAssembly) -> None:
         """Set the node to report on."""
         self._node = node
         self._replica = node.replica

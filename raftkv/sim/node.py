@@ -39,7 +39,7 @@ from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.membership.join import MemberInfo
-from raftkv.node.assembly import Node
+from raftkv.node.assembly import NodeAssembly
 from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
 from raftkv.node.shutdown import POLL_MS
 from raftkv.raft.membership import View
@@ -122,7 +122,7 @@ class SimNode(Host):
 
     # Set at each start, and kept after the process has ended.
     wal: Wal
-    node: Node
+    node: NodeAssembly
     replica: Replica
     router: Router
 
@@ -439,7 +439,7 @@ class SimNode(Host):
             fsync_seconds=lambda: statistics.median(self._fsyncs_us or (0,)) / 1e6,
         )
         clock = ObservedClock(self.name, lambda: self.world.schedule.now_us // 1_000, lambda: self.now_ms)
-        self.node = Node(raft, storage, config, runtime, clock)
+        self.node = NodeAssembly(raft, storage, config, runtime, clock)
         self.replica, self.router = self.node.replica, self.node.router
         self.router.access.start(KnownUsers(), password=None, reset_id=None)
         checker.clocks.observe(self.replica, clock)

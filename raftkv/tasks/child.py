@@ -23,8 +23,8 @@ from typing import Final
 
 import msgspec
 
-from raftkv.objects.node import Node
-from raftkv.objects.run import borrow_nodes
+from raftkv.embedded.node import Node
+from raftkv.embedded.run import borrow_nodes
 from raftkv.tasks.app import load
 from raftkv.tasks.attempt import Attempt, AttemptEnd
 from raftkv.tasks.execution import Executor

@@ -22,8 +22,8 @@ from typing import Final
 
 import msgspec
 
+from raftkv.embedded.run import connect_to_node
 from raftkv.errors import RaftkvError
-from raftkv.objects.run import connect_to_node
 from raftkv.tasks import child, guard
 from raftkv.tasks.attempt import Attempt, AttemptEnd
 

@@ -15,7 +15,7 @@ from typing import Any, Final, cast
 from raftkv.client import Client
 from raftkv.client.options import DEFAULT_VIEW
 from raftkv.client.source import AsyncSource, Source, portable_of
-from raftkv.objects.node import Node
+from raftkv.embedded.node import Node
 
 _WAKE_BYTES: Final = 4096
 _CONNECTIONS: Final = 4

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from time import monotonic
 from typing import Final
 
+from raftkv.embedded.run import running_nodes
 from raftkv.errors import RaftkvError
 from raftkv.events import event_logger
-from raftkv.objects.run import running_nodes
 from raftkv.tasks.children import Child, Guard
 
 EXIT_S: Final = 2.0

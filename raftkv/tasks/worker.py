@@ -28,9 +28,9 @@ from raftkv.client.command import AnyCommand, Command, Kind, read
 from raftkv.client.replies import as_is
 from raftkv.coordination.keeper import check_ttl
 from raftkv.coordination.lease import Lease
+from raftkv.embedded.node import Node
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, Refused, ReplyError
 from raftkv.events import event_logger
-from raftkv.objects.node import Node
 from raftkv.tasks.app import load
 from raftkv.tasks.attempt import COMPLETE, FAIL, POSTPONE, RELEASE, Attempt
 from raftkv.tasks.backlog import BacklogWatcher

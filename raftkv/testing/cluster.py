@@ -19,10 +19,10 @@ from typing import Any, Final, Self
 from urllib.parse import quote
 
 from raftkv.client import Client
+from raftkv.embedded.node import Node
+from raftkv.embedded.run import LocalRun
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.net.loopback import HOST, Ports
-from raftkv.objects import Node
-from raftkv.objects.run import LocalRun
 from raftkv.server.settings import FaultInjection
 from raftkv.server.tls import NodeTls
 from raftkv.storage.ephemeral_disk import EphemeralDisk

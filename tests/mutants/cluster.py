@@ -29,7 +29,7 @@ from raftkv.kv.store import Ranges, Rows, Writes
 from raftkv.kv.types import hash_set, zset
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.list import element, pop
-from raftkv.node.assembly import Node
+from raftkv.node.assembly import NodeAssembly
 from raftkv.raft import eligibility
 from raftkv.raft.leader import Leader
 from raftkv.raft.membership import View
@@ -302,7 +302,7 @@ def _renumber(writes: Any) -> None:
 )
 def a_restarted_process_reuses_its_session(patch: pytest.MonkeyPatch) -> None:
     """A restarted process reuses its predecessor's session, numbering from 1 again."""
-    patch.setattr(Node, "_new_session", lambda node: node.replica.node.encode().rjust(16))
+    patch.setattr(NodeAssembly, "_new_session", lambda node: node.replica.node.encode().rjust(16))
 
 
 @plant("reply-after-apply", by=simulated(scenarios.QUIET, "acknowledged writes", "reply", "order of replies"))

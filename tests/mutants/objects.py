@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftkv.embedded import read_cache
 from raftkv.kv.commands import hashes
-from raftkv.objects import read_cache
 from raftkv.objects.machine import loading, outcomes
 from raftkv.objects.machine.hidden_state import HiddenState
 from raftkv.objects.machine.journal import EntryId, Journal

@@ -3,7 +3,7 @@
 from functools import partial
 
 from raftkv import Node
-from raftkv.objects.ownership import TRANSITIONS, Event, Ownership, State
+from raftkv.embedded.ownership import TRANSITIONS, Event, Ownership, State
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import test_ownership as tests

@@ -7,8 +7,8 @@ import socket
 import pytest
 
 import raftkv
+from raftkv.embedded.node import _DefaultAddress
 from raftkv.errors import InvalidSettings
-from raftkv.objects.node import _DefaultAddress
 from raftkv.server.startup import founding
 from tests.objects.sites import site_at
 

@@ -5,7 +5,7 @@ import inspect
 import pytest
 
 import raftkv
-from raftkv.objects.node_file import NOT_FOR_EMBEDDED_NODES
+from raftkv.embedded.node_file import NOT_FOR_EMBEDDED_NODES
 from raftkv.server.settings import NodeSettings, user_fields
 from raftkv_cli.commands.node import node as node_command
 from raftkv_cli.config.options import settings_of

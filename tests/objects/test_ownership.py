@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 import raftkv
-from raftkv.objects.run import runs
+from raftkv.embedded.run import runs
 from raftkv_cli.devcluster.processes import HOST, Ports
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_logging")]

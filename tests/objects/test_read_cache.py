@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv import ReplicatedDict, ReplyError, Unavailable, aio
-from raftkv.objects import read_cache
-from raftkv.objects.local_client import LocalClient
+from raftkv.embedded import read_cache
+from raftkv.embedded.local_client import LocalClient
 from raftkv.storage.change_counter import ChangeCounter
 from tests.objects.conftest import eventually
 from tests.objects.shared_node import hosts

@@ -13,8 +13,8 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedCounter
+from raftkv.embedded.run import runs
 from raftkv.errors import StorageError
-from raftkv.objects.run import runs
 from raftkv_cli.devcluster.processes import HOST, Ports
 
 

@@ -24,6 +24,7 @@ from pysyncobj import FAIL_REASON, SyncObjException
 from pysyncobj.syncobj import AsyncResult
 
 from raftkv.client.source import Resolver
+from raftkv.embedded.at_exit import run_last
 from raftkv.errors import (
     CannotListen,
     DirectoryInUse,
@@ -36,7 +37,6 @@ from raftkv.errors import (
 )
 from raftkv.events import event_logger
 from raftkv.forks import per_process
-from raftkv.objects.at_exit import run_last
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.journal_follower import JournalFollower
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of

@@ -20,6 +20,7 @@ import msgspec
 import pysyncobj
 from msgspec import Struct
 
+from raftkv.embedded.node import Node
 from raftkv.errors import (
     DirectoryInUse,
     InvalidRequest,
@@ -30,7 +31,6 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.events import event_logger
-from raftkv.objects.node import Node
 from raftkv.objects.syncobj.admin import Admin
 from raftkv.server.settings import Address, NodeSettings, Tuning
 

@@ -52,7 +52,14 @@ def returned(kind):
             scope = getattr(inspect.unwrap(function), "__globals__", {})
             for word in re.findall(r"\w+", str(inspect.signature(function).return_annotation)):
                 if inspect.isclass(found := scope.get(word)) and found.__module__.startswith(
-                    ("raftkv.client", "raftkv.objects", "raftkv.coordination", "raftkv.tasks", "raftkv.fs")
+                    (
+                        "raftkv.client",
+                        "raftkv.embedded",
+                        "raftkv.objects",
+                        "raftkv.coordination",
+                        "raftkv.tasks",
+                        "raftkv.fs",
+                    )
                 ):
                     yield found
 

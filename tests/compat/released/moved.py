@@ -26,7 +26,10 @@ MOVED = {
     },
     "0.7.0": {"raftkv.objects.machine:call_history": "raftkv.objects.machine.typed_snapshots.call_history"},
 }
-MOVED_SINCE_ALL = {"raftkv_cli.redis_import.copier:_COLLECTIONS": "raftkv_cli.redis_import.keys:COLLECTIONS"}
+MOVED_SINCE_ALL = {
+    "raftkv.node.assembly:Node": "raftkv.node.assembly:NodeAssembly",
+    "raftkv_cli.redis_import.copier:_COLLECTIONS": "raftkv_cli.redis_import.keys:COLLECTIONS",
+}
 
 
 def provide(release, source):

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Generic, TypeVar
 
+from raftkv.embedded.run import Run, runs
 from raftkv.errors import Unavailable
 from raftkv.forks import per_process
-from raftkv.objects.run import Run, runs
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import LOCK_PATH
 

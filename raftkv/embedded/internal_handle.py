@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from raftkv.client import AsyncClient, Client
 from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.portable import Portable
-from raftkv.objects.ownership import Ownership
+from raftkv.embedded.ownership import Ownership
 
 if TYPE_CHECKING:
     from raftkv.server.local_reads import LocalReader

@@ -17,9 +17,9 @@ from raftkv.client.pipeline import unwrap
 from raftkv.client.portable import Portable
 from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.retry import convert_reply
+from raftkv.embedded.read_cache import CACHED, Fetch, ReadCache
 from raftkv.errors import RaftkvError
 from raftkv.kv.answer_cache import Cells
-from raftkv.objects.read_cache import CACHED, Fetch, ReadCache
 from raftkv.server.local_reads import NOT_LOCAL, Args, Encoded, KeyNotifier, LocalReader, NotLocal, Page
 from raftkv.server.local_reads import Answer as LocalAnswer
 

@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from raftkv.client.portable import Portable
+from raftkv.embedded.run import LocalRun, Run, borrowed, with_argument_names
 from raftkv.errors import CannotListen, InvalidRequest
-from raftkv.objects.run import LocalRun, Run, borrowed, with_argument_names
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import check_free
 from raftkv.tls.client import url_options
@@ -53,13 +53,13 @@ class Launcher:
     def _open(self) -> Run:
         settings, url = self.settings, plain_url_of(self.settings)
         if settings.name in borrowed:
-            from raftkv.objects.local_client import AttachedReader
+            from raftkv.embedded.local_client import AttachedReader
 
             return Run(settings.name, url, AttachedReader(), borrowed[settings.name])
         start_node = partial(LocalRun, settings, url, self.greet, self.elsewhere, self.lock_wait_s)
         if settings.data_dir is None or not self.shared:
             return start_node()
-        from raftkv.objects.shared_run import SharedRun
+        from raftkv.embedded.shared_run import SharedRun
 
         return SharedRun(settings.name, url, settings.data_dir, start_node)
 

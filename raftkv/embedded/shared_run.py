@@ -16,12 +16,12 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
+from raftkv.embedded.at_exit import run_last
+from raftkv.embedded.local_client import AttachedReader
+from raftkv.embedded.read_cache import ReadCache
+from raftkv.embedded.run import LOCK_GRACE_SECONDS, PROBE_SECONDS, STOP_SECONDS, LocalRun, Run, end_runs, runs
 from raftkv.errors import InvalidSettings, RaftkvError, StorageError, Unavailable
 from raftkv.events import event_logger
-from raftkv.objects.at_exit import run_last
-from raftkv.objects.local_client import AttachedReader
-from raftkv.objects.read_cache import ReadCache
-from raftkv.objects.run import LOCK_GRACE_SECONDS, PROBE_SECONDS, STOP_SECONDS, LocalRun, Run, end_runs, runs
 from raftkv.storage.meeting_point import MeetingPoint
 
 _events: Final = event_logger()

@@ -26,14 +26,14 @@ from raftkv.client.embedded import EmbeddedNode
 from raftkv.client.portable import Portable
 from raftkv.client.url import check_timeout
 from raftkv.codec.status import ClusterStatus
+from raftkv.embedded import rerun
+from raftkv.embedded.internal_handle import InternalHandle
+from raftkv.embedded.launcher import Launcher, in_use, url_of
+from raftkv.embedded.listener import Listener, check_callback
+from raftkv.embedded.node_file import arguments_in
+from raftkv.embedded.ownership import Ownership
+from raftkv.embedded.run import Run, with_argument_names
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
-from raftkv.objects import rerun
-from raftkv.objects.internal_handle import InternalHandle
-from raftkv.objects.launcher import Launcher, in_use, url_of
-from raftkv.objects.listener import Listener, check_callback
-from raftkv.objects.node_file import arguments_in
-from raftkv.objects.ownership import Ownership
-from raftkv.objects.run import Run, with_argument_names
 from raftkv.server.settings import (
     Address,
     Limits,

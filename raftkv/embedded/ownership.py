@@ -23,14 +23,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from raftkv.embedded.launcher import Launcher, check_new_ports, in_use
+from raftkv.embedded.listener import LeaderListeners
+from raftkv.embedded.places import Places, Started
+from raftkv.embedded.rerun import Origin
+from raftkv.embedded.run import Run
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvariantBroken, RaftkvError, Unavailable
 from raftkv.events import event_logger
 from raftkv.forks import per_process
-from raftkv.objects.launcher import Launcher, check_new_ports, in_use
-from raftkv.objects.listener import LeaderListeners
-from raftkv.objects.places import Places, Started
-from raftkv.objects.rerun import Origin
-from raftkv.objects.run import Run
 
 
 class State(enum.Enum):

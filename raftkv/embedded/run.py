@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Final
 
 from raftkv.client import AsyncClient
 from raftkv.client.portable import Portable
+from raftkv.embedded.at_exit import run_last
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
 from raftkv.forks import per_process
-from raftkv.objects.at_exit import run_last
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.startup.first_start import import_while_listening
 from raftkv.threads import NodeThread
@@ -58,7 +58,7 @@ class Run:
 
     def __init__(self, name: str, url: str, state: LocalReader, connect: Callable[[], socket.socket]) -> None:
         # Imported late, so that a program that only uses remote objects does not load the state machine.
-        from raftkv.objects.local_client import LocalClient
+        from raftkv.embedded.local_client import LocalClient
 
         self.process = os.getpid()
         self.name, self._url, self.state, self.connect = name, url, state, connect
@@ -80,7 +80,7 @@ class Run:
 
     def async_client(self) -> AsyncClient[bytes]:
         """Return the client for the running event loop, creating it if necessary."""
-        from raftkv.objects.local_client import AsyncLocalClient
+        from raftkv.embedded.local_client import AsyncLocalClient
 
         loop = asyncio.get_running_loop()
         client = self._async_clients.get(loop)
