@@ -12,6 +12,27 @@ Invariants:
 
 A hash, list, set, sorted set or stream is a `Collection`. Its elements are separate rows, or packed into its value row,
 as `kv.types` defines. Commands never access a value row directly, and this module knows no specific command.
+
+Commands report their costs through these methods. A read outside the log has one allowance, its *visits*, and moves to
+a worker thread when that runs out. A command in an entry has visits and a `Budget` (`kv.cost_limits`), and fails when
+either runs out::
+
+    method              call it for                     a read is charged     a command in an entry is charged
+    spend(n)            n elements                      n visits              n visits and n `Budget.steps`
+    visit(size)         one element                     spend(1 + size/512)   the same, and the element's memory
+    visit_value(size)   a value that is not returned    spend(1 + size/4096)  the same
+    look_up(n)          n names among the arguments     spend(n)              nothing; the entry's size bounds them
+    work(n)             n microseconds of computation   spend(n/4)            `Budget.work`
+    layout_work(n)      work on a packed collection     work(n)               `Budget.layout`; work(n) before version 4
+    expect(n)           n elements, before the first    nothing, but it fails at once if spend(n) would
+
+The charges in an entry are machine rules, so every replica must count the same. Caches differ between replicas, and
+fast paths between releases. A fast path may therefore skip a read only if that read is *free*, which means that it
+would be neither charged nor refused:
+
+* The key has at most `SHORT_KEY_BYTES`, and the row at most `LONG_BYTES`. Longer ones are charged.
+* The budget is not exhausted, so `Budget.check_read` cannot refuse. The hottest paths test `budget.steps` instead of
+  `budget.is_exhausted`, which saves a call: most commands have spent no steps, and those cannot be exhausted.
 """
 
 from __future__ import annotations
@@ -333,15 +354,15 @@ class Changes(Keyspace):
         clock_ms: the log clock for this batch.
         version: the machine version whose rules apply.
         collections: the number of collections in the store.
-        ends: the cached bounds of sorted sets (`BoundsCache`) before the batch.
+        bounds: the cached bounds of sorted sets (`BoundsCache`) before the batch.
         steps_per_slice: see `slice_is_over`.
     """
 
     # CPython accesses the attributes and methods of an object more slowly once its `__dict__` has 30 entries.
     __slots__ = (
+        "_bounds_before",
         "_dropped",
         "_dropped_prefixes",
-        "_ends",
         "_plain_header",
         "_steps_per_slice",
         "_undo",
@@ -405,7 +426,7 @@ class Changes(Keyspace):
         clock_ms: int,
         version: int,
         collections: int = 0,
-        ends: dict[bytes, Bounds] | None = None,
+        bounds: dict[bytes, Bounds] | None = None,
         steps_per_slice: int = STEPS_PER_SLICE,
     ) -> None:
         self.rules = rules = RULES[version]
@@ -438,7 +459,7 @@ class Changes(Keyspace):
         """Keys whose blocked clients should retry, in order: collections that gained elements or were renamed, and
         streams that were deleted. Rollback does not remove keys, so a wake-up may be spurious."""
         self._plain_header = header(STRING, index, 0)
-        self._ends = ends or {}
+        self._bounds_before = bounds or {}
         self.debt = NO_DEBT
         """The cleanup that this entry adds to the fixed amount."""
         self.may_have_ttls = rules.deletes_stale_index_rows
@@ -452,9 +473,9 @@ class Changes(Keyspace):
         return self.limits.reply_bytes
 
     @cached_property
-    def edges(self) -> BoundsCache:
+    def bounds(self) -> BoundsCache:
         """The cached bounds of sorted sets."""
-        return BoundsCache(self._ends)
+        return BoundsCache(self._bounds_before)
 
     @cached_property
     def has_feeds(self) -> bool:
@@ -488,7 +509,7 @@ class Changes(Keyspace):
         Raises:
             CommandError: the budget for reading long values is exhausted.
         """
-        if self.budget.steps:
+        if self.budget.steps:  # otherwise the check cannot fail
             self.budget.check_read(key)
         value = Values.value(self, key, joined)  # `super()` is slower
         if value is not None and len(value.data) > LONG_BYTES:
@@ -649,10 +670,12 @@ class Changes(Keyspace):
                 self.put_row(self.space.expiry_key(old_due_ms, key), None)
             return
         rows = self.rows
+        # The old value matters if it has element rows or an expiry row to delete. The filter can rule that out, but it
+        # differs between replicas, so it is asked only if the read is free.
         if (self.collections or self.may_have_ttls) and (
-            name in rows
-            or self.budget.steps
-            or len(key) > SHORT_KEY_BYTES
+            name in rows  # the filter knows only the stored rows
+            or self.budget.steps  # the read may be refused
+            or len(key) > SHORT_KEY_BYTES  # the read may be charged
             or self.overwrites.must_read((name,), self.space)
         ):
             old = self._displace(name) if self.collections else self._uncharged_row(name)
@@ -695,6 +718,7 @@ class Changes(Keyspace):
         if kind == STRING and len(data) > self.chunking.threshold_bytes:
             self._put_chunked(name, data, expiry_ms)
         else:
+            # Without a current value, the row may still hold an expired collection.
             if self.collections and (before is None or before.type != STRING or before.chunked):
                 self._displace(name, None if kind == STRING else data)
             self.put_row(name, header(kind, self.index, expiry_ms) + data)
@@ -884,7 +908,7 @@ class Changes(Keyspace):
 
     def collection(self, key: bytes, kind: int) -> Collection | None:
         """See `Values.collection`. This counts the same, and is faster for a missing key or a short value row."""
-        if len(key) > SHORT_KEY_BYTES or self.budget.is_exhausted:
+        if len(key) > SHORT_KEY_BYTES or self.budget.is_exhausted:  # the read is not free
             return super().collection(key, kind)
         row = self.row(self.space.values + xxh3_64_digest(key) + key)
         if row is None:
@@ -935,7 +959,8 @@ class Changes(Keyspace):
         if packed and collection.count and (self._transaction is not None or len(self.rows) > _FREE_PACKED_ROWS):
             self._charge_rewrite(key, collection.kind, len(packed))
         if collection.opened and collection.count and len(key) <= SHORT_KEY_BYTES and (packed or not self.budget.steps):
-            # The common case: the row is as `open` found it, and no rule charges for reading it again.
+            # The common case: the row is as `open` found it, and no rule charges for reading it again. For a packed
+            # collection that is a machine rule, because its row may be long. For any other, the read must be free.
             name, row, expiry_ms = collection.opened
             if self.rows.get(name, row) is row and collection.expiry_ms == expiry_ms:
                 if row is None:
@@ -1004,7 +1029,7 @@ class Changes(Keyspace):
         if rows.get(name) is None:
             self._pending_keys.new.setdefault(collection.prefix, []).append(name)
         rows[name] = value
-        if collection.kind == SORTED_SET and (undo := self.edges.added(name)):
+        if collection.kind == SORTED_SET and (undo := self.bounds.added(name)):
             self._undo.append(undo)
 
     def on_rollback(self, undo: Callable[[], None] | None) -> None:
@@ -1019,6 +1044,7 @@ class Changes(Keyspace):
         start, end = collection.prefix, collection.end
         if moves := self.rank_moves.pop(start, None):  # the rank index is deleted too
             self._undo.append(lambda: self.rank_moves.update({start: moves}))
+        # Row deletions leave no range tombstone, but they need a scan, which would also find rows that are dropped.
         if (
             max(collection.count, collection.group_rows) <= FEW_ELEMENTS
             and collection.prefix not in self._dropped_prefixes
@@ -1133,15 +1159,16 @@ class Changes(Keyspace):
         """Like `elements`, but charge only for the seek and for skipped rows. For callers that do their
         own accounting."""
         self.budget.work(SEEK_STEPS)
-        looking = self.edges.looking(start, end)
-        found = self.merged_rows(*self.edges.within(start, end), backwards)
-        return found if looking is None else self._from_edge(looking, start, found, backwards)
+        looking = self.bounds.looking(start, end)
+        found = self.merged_rows(*self.bounds.within(start, end), backwards)
+        return found if looking is None else self._recording_bound(looking, start, found, backwards)
 
-    def _from_edge(
+    def _recording_bound(
         self, looking: int, area: bytes, found: Iterator[tuple[bytes, bytes]], backwards: bool
     ) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows `found` in a scan of a whole `area`, and cache the first as its bound."""
         for row in found:
-            self.on_rollback(self.edges.found(looking, area, row[0], backwards=backwards))
+            self.on_rollback(self.bounds.found(looking, area, row[0], backwards=backwards))
             yield row
             break
         yield from found
@@ -1190,7 +1217,7 @@ class Changes(Keyspace):
     def _displace(self, name: bytes, stays: bytes | None = None) -> bytes | None:
         """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete
         its elements. Return its `head`."""
-        if self.rules.chunks_long_strings:
+        if self.rules.chunks_long_strings:  # from then on, reading the string that is overwritten is not charged
             row = self._uncharged_row(name)
             if row is None or row[0] == STRING:
                 return row

@@ -318,7 +318,7 @@ class KvMachine:
         """The group's slots (`kv.shards`); None unless sharding is enabled."""
         self._shard_cursor = store.get(shard_sweep.CURSOR_ROW)
         self._collections = int.from_bytes(store.get(COLLECTIONS_ROW) or b"")
-        self._ends: dict[bytes, Bounds] = {}
+        self._bounds: dict[bytes, Bounds] = {}
         self._sessions = Sessions(store, limits)
         self._client_sessions = Sessions(store, limits, CLIENT_SESSIONS)
         self._first_due_ms = first_due_ms(store)
@@ -425,7 +425,7 @@ class KvMachine:
             return reply
         keys = _InlineReadKeys(self._store, self._position.clock_ms, now_ms, MAX_INLINE_ELEMENTS)
         keys.space, keys.bucket_rows = self._plain_keys.space, self._bucket_rows
-        keys.ends, keys.offset_ms = self._ends, self._position.offsets.cluster_ms
+        keys.bounds, keys.offset_ms = self._bounds, self._position.offsets.cluster_ms
         try:
             return _counted(_read(command, keys, self.faults), keys, self.local)
         finally:
@@ -679,7 +679,7 @@ class KvMachine:
         clock_ms = max(before.clock_ms, min(batch.stamp_ms, MAX_MS))
         version = max(before.version, batch.machine_version)
         kind = Changes if self.shards is None else ShardedChanges
-        changes = kind(self._store, index, clock_ms, version, self._collections, self._ends, self._steps_per_slice)
+        changes = kind(self._store, index, clock_ms, version, self._collections, self._bounds, self._steps_per_slice)
         if self.shards is not None:
             cast("ShardedChanges", changes).shards = self.shards
         rules, offsets = changes.rules, before.offsets
@@ -870,7 +870,7 @@ class KvMachine:
     def _note_written(self, changes: Changes, deleted: bool) -> None:
         """Update what the machine keeps in memory. `deleted` is whether the entry has deleted what was due."""
         self._collections = changes.collections
-        self._ends = changes.edges.after() if changes.collections else {}
+        self._bounds = changes.bounds.after() if changes.collections else {}
         self.local.expired += changes.expired
         if CLOCKS in changes.rows:
             self._timers = timers.TABLE.get(changes)
@@ -908,10 +908,10 @@ class _InlineReadKeys(MeteredKeyspace):
     members popped earlier.
     """
 
-    ends: dict[bytes, Bounds]
+    bounds: dict[bytes, Bounds]
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        start, end = BoundsCache(self.ends).within(start, end)
+        start, end = BoundsCache(self.bounds).within(start, end)
         return super().elements(start, end, backwards=backwards) if start < end else iter(())
 
 

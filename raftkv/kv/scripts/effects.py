@@ -88,7 +88,7 @@ def encode_effects(
             changes.collections,
             changes.expired,
             changes.first_due_ms,
-            changes.edges.updates,
+            changes.bounds.updates,
         )
     )
     return encoded if _HASH_BYTES + len(encoded) <= max_bytes else None
@@ -126,7 +126,7 @@ def take_rows(effects: Effects, changes: Changes) -> None:
     changes.pushed = dict.fromkeys(effects.pushed)
     changes.collections, changes.expired = effects.collections, effects.expired
     changes.first_due_ms = effects.first_due_ms
-    changes.edges.take(effects.bounds, effects.rows)
+    changes.bounds.take(effects.bounds, effects.rows)
     changes.mark()
 
 

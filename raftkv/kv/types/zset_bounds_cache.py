@@ -87,7 +87,7 @@ class BoundsCache:
         """Return the cache to use once the entry has been written."""
         if not self._now:
             return self._before
-        known = {area: ends for area, ends in self._before.items() if area not in self._now} | self._now
+        known = {area: bounds for area, bounds in self._before.items() if area not in self._now} | self._now
         for area in list(known)[:-MAX_CACHED_AREAS]:
             del known[area]
         return known
@@ -95,7 +95,7 @@ class BoundsCache:
     def _find(self, area: bytes) -> Bounds | None:
         return self._now.get(area) or self._before.get(area)
 
-    def _set(self, area: bytes, ends: Bounds) -> Callable[[], None]:
+    def _set(self, area: bytes, bounds: Bounds) -> Callable[[], None]:
         before = self._now.get(area)
 
         def undo() -> None:
@@ -104,5 +104,5 @@ class BoundsCache:
             else:
                 self._now[area] = before
 
-        self._now[area] = ends
+        self._now[area] = bounds
         return undo
