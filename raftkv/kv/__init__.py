@@ -15,6 +15,7 @@ Applying entries:
     state_machine      `KvMachine`: applies entries and serves reads
     batch              the payload of an entry
     sessions           exactly-once application of retried commands
+    command_loop       runs the commands of an entry
     execute            runs one command under a savepoint
     set_runs           applies a run of SETs at once
     get_runs           the fast path for pipelined GETs

@@ -11,25 +11,25 @@ Invariants:
   reply: it propagates, nothing is applied, and the node stops.
 * A read that hits a bug returns an error reply, so that a retried request cannot crash one node after another.
 
-The commands themselves are in `kv.commands`. The caller decides when to apply entries and where to send the replies.
+`kv.command_loop` runs an entry's commands, which are defined in `kv.commands`. The caller decides when to apply entries
+and where to send the replies.
 """
 
 from __future__ import annotations
 
-import enum
 import struct
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from types import EllipsisType
-from typing import Final, Literal, cast
+from typing import Final, cast
 
 import msgspec
 from msgspec import Struct
 
 from raftkv.errors import InvariantBroken, RaftkvError, StateDamaged, UnknownFormat
 from raftkv.kv import digest as digests
-from raftkv.kv import index_sweep, overwrite_filter, rank_migration, set_runs
+from raftkv.kv import index_sweep, overwrite_filter, rank_migration
 from raftkv.kv.access_log import Access, AccessLog, Author, inferred_accesses, unattributed
 from raftkv.kv.answer_cache import AnswerCache
 from raftkv.kv.batch import (
@@ -37,26 +37,23 @@ from raftkv.kv.batch import (
     NO_OFFSETS,
     Batch,
     ScriptMessage,
-    SessionBatch,
     WallOffsets,
     decode_batch,
     decode_offsets,
     encode_offsets,
 )
 from raftkv.kv.cleanup_debt import NO_DEBT, decode_debt, encode_debt
-from raftkv.kv.commands.scripting import StaleDryRun
-from raftkv.kv.commands.sessions import Once, SessionCommand
-from raftkv.kv.commands.short_read import SESSION_BATCH_BYTES, ShortRead, apply_if_short
-from raftkv.kv.commands.strings import Get, RewrittenBytes, Set
-from raftkv.kv.commands.table import Command, Kind, Read, Write, decode_applied
-from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.command_loop import ApplyPhase as ApplyPhase
+from raftkv.kv.command_loop import run_commands
+from raftkv.kv.commands.strings import Get, RewrittenBytes
+from raftkv.kv.commands.table import Command, Kind, Read
 from raftkv.kv.coordination import expiry as coordination
 from raftkv.kv.coordination import history as registry_history
 from raftkv.kv.coordination import timers
 from raftkv.kv.coordination.rows import CLOCKS
-from raftkv.kv.cost_limits import LONG_BYTES, TooSlowForLoop
+from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.databases import Space
-from raftkv.kv.deferral import DEFERRED, ENTRY_LOAD, EntryCapacity
+from raftkv.kv.deferral import ENTRY_LOAD, EntryCapacity
 from raftkv.kv.digest import DigestRing
 from raftkv.kv.encoding import (
     CLIENT_SESSIONS,
@@ -73,7 +70,7 @@ from raftkv.kv.encoding import (
     SWEEP_ROW,
     VALUES,
 )
-from raftkv.kv.execute import INTERNAL_ERROR, apply_one, read_one
+from raftkv.kv.execute import INTERNAL_ERROR
 from raftkv.kv.expiry import delete_due, first_due_ms
 from raftkv.kv.founding import founding_id
 from raftkv.kv.get_runs import read_strings
@@ -83,13 +80,12 @@ from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.notifications.flags import FLAGS_ROW
 from raftkv.kv.notifications.recorder import Message, Recorder
 from raftkv.kv.overwrite_filter import OverwriteFilter
-from raftkv.kv.replies import OK, CommandError, Failure, Reply, fail
+from raftkv.kv.replies import CommandError, Reply, fail
 from raftkv.kv.scripts import effects, replay
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.sessions import (
     FORGOTTEN,
     LIMITS,
-    SESSION_BYTES,
     Limits,
     SessionBatchReplies,
     SessionChanges,
@@ -106,9 +102,6 @@ from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
 from raftkv.kv.versions import FIRST_VERSION, MACHINE_VERSION
 from raftkv.kv.versions.rules import RULES
-
-MACHINE: Final = 0
-"""The ID of this state machine in `SessionBatch.machine`."""
 
 STATE_FORMAT: Final = 1
 
@@ -161,10 +154,6 @@ MAX_INLINE_STEPS: Final = 5_000
 more is restarted in a second slice, which may run in a worker thread. This affects scheduling only, never the result.
 """
 
-MAX_INLINE_BYTES: Final = 16 << 10
-"""Bytes of commands that the first slice may apply. Plain SETs are exempt, because they cost less than a switch to a
-worker thread. This affects scheduling only."""
-
 MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
 """Steps that a background read may take: a minute or two. Elements count only where their number is
 known in advance."""
@@ -178,19 +167,6 @@ _MAX_INLINE_EFFECTS_BYTES: Final = 256 << 10
 _FAULTS_KEPT: Final = 16
 
 _NO_RECORDS: Final = replay.Replay([])
-
-
-_WRITE: Final = Kind.WRITE
-_NESTING: Final = (SessionCommand, Transaction)
-
-
-class ApplyPhase(enum.Enum):
-    """The work that the next slice of an entry will do."""
-
-    COMPUTE = "computes"
-    """Execute more commands. This may take long, and may run in a worker thread."""
-    WRITE = "writes"
-    """Write the result to the store and finish."""
 
 
 ApplySlices = Generator[ApplyPhase, None, Applied]
@@ -586,7 +562,7 @@ class KvMachine:
             changes.mark()
             changes.access_log = AccessLog(self.local.authors)
             changes.access_log.end_access(changes.rows)  # no client is the author of an expiry
-        results = yield from _run_commands(entry, batch)
+        results = yield from run_commands(entry, batch)
         if changes.has_backlog and changes.rules.paces_cleanup:
             # A flush has removed rows of the cleanup, so the others are no longer the first.
             cleaned = 0 if changes.cleared else cleaned
@@ -994,175 +970,4 @@ def _counted(reply: Reply, keys: Keyspace, local: LocalState) -> Reply:
 def _too_new(version: int, supported: int, what: str, index: int) -> UnknownFormat:
     return UnknownFormat(
         f"upgrade raftkv: {what} {index} follows version {version} of the rules, this release knows up to {supported}"
-    )
-
-
-def _run_commands(entry: _Entry, batch: Batch) -> Generator[ApplyPhase, None, list[SessionBatchReplies]]:
-    """Apply the session batches of `batch`, and return their results."""
-    results: list[SessionBatchReplies] = []
-    for session_batch in batch.session_batches:
-        commands = _commands_of(session_batch, entry.changes.version)
-        entry.command_bytes += len(session_batch.commands)
-        if entry.command_bytes > MAX_INLINE_BYTES and not _are_plain_sets(commands or [], entry.changes):
-            yield ApplyPhase.COMPUTE
-        results.append((yield from _apply_session_batch(entry, session_batch, commands)))
-    return results
-
-
-def _apply_session_batch(
-    entry: _Entry, session_batch: SessionBatch, commands: list[Read | Write] | None
-) -> Generator[ApplyPhase, None, SessionBatchReplies]:
-    """Check the sequence numbers, apply the commands that are new, and store their replies for a retry."""
-    changes, sessions, clients, capacity = entry.changes, entry.sessions, entry.clients, entry.capacity
-    duplicates: int | Literal["gap", "unknown_session", "malformed"]
-    duplicates = "malformed" if commands is None else sessions.count_duplicates(session_batch)
-    if commands is None or isinstance(duplicates, str):
-        return SessionBatchReplies(
-            session_batch.session, session_batch.first, [], duplicates if isinstance(duplicates, str) else "malformed"
-        )
-    first = session_batch.first + duplicates
-    new = commands[duplicates:] if duplicates else commands
-    replies: list[Reply]
-    if sessions.must_defer(session_batch) or (type(changes) is ShardedChanges and changes.shards.defers_writes):
-        replies = []
-    else:
-        kinds = {*map(type, new)}
-        if kinds != set_runs.PLAIN:  # the path that they take differs between nodes, so it must not decide this
-            capacity.switch_to(session_batch.session)
-        done = set_runs.apply_run(new, kinds, changes)
-        replies = [OK] * done
-        if (log := changes.access_log) is not None:
-            log.begin_batch(session_batch.session, session_batch.first, duplicates)
-            log.add_sets([command.key for command in cast("list[Set]", new[:done])], changes.rows)
-        if done < len(new):
-            replies += yield from _apply_commands(new[done:], changes, clients, capacity)
-            if log is not None:
-                changes.mark()
-                log.end_batch(duplicates + len(replies), changes.rows)
-    deferred = len(new) - len(replies)
-    if deferred:
-        replies += [DEFERRED] * deferred
-    known = sessions.kept(session_batch.session, session_batch.first, duplicates) if duplicates else []
-    sessions.applied(session_batch, first, replies, deferred=deferred > 0)
-    lookups, misses, changes.read_lookups, changes.read_misses = changes.read_lookups, changes.read_misses, 0, 0
-    replies = known + replies if known else replies
-    return SessionBatchReplies(session_batch.session, session_batch.first, replies, None, lookups, misses)
-
-
-def _commands_of(session_batch: SessionBatch, version: int) -> list[Read | Write] | None:
-    """Decode the commands of a session batch. Return None if the sender made a malformed one."""
-    if session_batch.machine != MACHINE and RULES[version].stops_at_unknown:
-        raise UnknownFormat(
-            f"upgrade raftkv: an entry holds commands for state machine {session_batch.machine}, "
-            "which this release does not know"
-        )
-    if (
-        session_batch.machine != MACHINE
-        or len(session_batch.session) != SESSION_BYTES
-        or session_batch.first < 1
-        or session_batch.floor < 0
-    ):
-        return None
-    commands = _decode_logged(session_batch.commands, version)
-    return commands if commands is not None and len(commands) == session_batch.count else None
-
-
-def _decode_logged(commands: bytes, version: int) -> list[Read | Write] | None:
-    """Decode commands of an entry of `version`. Return None if they are malformed."""
-    try:
-        return decode_applied(commands, version)
-    except RecursionError as error:
-        # Stack limits differ between processes, so turning this into a reply could make replicas diverge.
-        raise InvariantBroken(f"commands of a session are nested too deeply to be read: {error}") from error
-
-
-def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
-    """Return whether all `commands` are SETs that read no rows, or one row for each long value."""
-    if changes.observer:
-        return False
-    if changes.collections or changes.may_have_ttls:
-        return all(type(command) is Set and len(command.value) > LONG_BYTES for command in commands)
-    return {*map(type, commands)} == {Set}
-
-
-def _apply_commands(
-    commands: list[Read | Write], changes: Changes, clients: SessionChanges, capacity: EntryCapacity
-) -> Generator[ApplyPhase, None, list[Reply]]:
-    """Apply `commands` until one does not fit the entry, and return the replies to those applied.
-
-    Most commands cost nothing but their rows. The slice and the entry's capacity are not checked after each of those.
-    """
-    replies: list[Reply] = []
-    budget, frozen, check_at_rows = changes.budget, not changes.rules.has_current_errors, 0
-    observer, sharded = changes.observer, changes if type(changes) is ShardedChanges else None
-    short_read_bytes, log = 0, changes.access_log
-    for command in commands:
-        if observer is not None and not observer.admits_command():
-            break
-        if budget.begin_command() or len(changes.rows) >= check_at_rows:
-            if replies and changes.slice_is_over():
-                yield ApplyPhase.COMPUTE
-                budget.lift_inline_limit()
-            if type(command) is not Set and type(command) is not ShortRead and not capacity.admits(command):
-                break
-            check_at_rows = min(changes.next_slice_check, capacity.free_rows())
-        if log is not None and log.next_has_other_author():
-            changes.mark()
-            log.begin_access(changes.rows)
-        try:
-            if not (frozen or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:  # most are
-                replies.append(apply_one(command, changes) if sharded is None else sharded.run(apply_one, command))
-                continue
-            if _is_slow(command, changes.version):
-                yield ApplyPhase.COMPUTE
-                budget.lift_inline_limit()
-            if isinstance(command, SessionCommand):
-                reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
-                if type(command) is Once and command.waits and not command.leaves_free(reply):
-                    changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
-                replies.append(changes.rules.session_reply(reply) if frozen else reply)
-            elif type(command) is ShortRead:
-                if (answered := apply_if_short(command, changes, SESSION_BATCH_BYTES - short_read_bytes)) is None:
-                    break
-                reply, size = answered
-                replies.append(reply)
-                short_read_bytes += size
-            else:
-                replies.append(_execute(command, changes))
-        except StaleDryRun:  # the command has been undone, and a client session has not used its number
-            break
-    if changes.slice_is_over():
-        yield ApplyPhase.COMPUTE
-        budget.lift_inline_limit()
-    return replies
-
-
-def _execute(command: Read | Write | None, changes: Changes) -> Reply:
-    """Apply one command, using the error texts of the entry's version. None stands for a malformed client write."""
-    if command is None:
-        reply: Reply = Failure("ERR", "RAFTKV.ONCE must contain exactly one write; the command had no effect")
-    elif type(changes) is ShardedChanges:
-        reply = changes.run(apply_one if command.kind is Kind.WRITE else read_one, command)
-    else:
-        reply = apply_one(command, changes) if command.kind is Kind.WRITE else read_one(command, changes)
-    return reply if changes.rules.has_current_errors else changes.rules.reply(reply)
-
-
-def _is_slow(command: Read | Write, version: int) -> bool:
-    """Return whether `command`, or a command nested in it, may visit many rows."""
-    if type(command) is Once and command.command:
-        held = _decode_logged(command.command, version) or ()
-        return any(each.slow or (isinstance(each, Transaction) and _any_slow(each.commands, version)) for each in held)
-    return _any_slow(command.commands, version) if isinstance(command, Transaction) else command.slow
-
-
-def _any_slow(commands: bytes, version: int) -> bool:
-    return any(command.slow for command in _decode_logged(commands, version) or ())
-
-
-def _apply_encoded(command: bytes, changes: Changes) -> Reply:
-    """Apply the single encoded write inside a RAFTKV.ONCE command."""
-    commands = _decode_logged(command, changes.version)
-    return _execute(
-        commands[0] if commands and len(commands) == 1 and commands[0].kind is Kind.WRITE else None, changes
     )

@@ -14,6 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import Quarantine, ReadIndexRequest, ReadIndexResponse
+from raftkv.kv import command_loop
 from raftkv.kv import state_machine as machine_module
 from raftkv.kv.batch import Batch
 from raftkv.kv.commands import hashes, lists, sets
@@ -466,7 +467,7 @@ def a_command_that_fails_stops_the_machine(patch: pytest.MonkeyPatch) -> None:
         yield from ()
         return [write.apply(changes) for write in writes]
 
-    patch.setattr(machine_module, "_apply_commands", apply)
+    patch.setattr(command_loop, "_apply_commands", apply)
 
 
 def half_way(patch: pytest.MonkeyPatch) -> None:

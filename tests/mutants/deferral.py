@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from raftkv.kv import state_machine
+from raftkv.kv import command_loop
 from raftkv.kv.deferral import EntryCapacity
 from raftkv.kv.sessions import SessionChanges
 from raftkv.router.replicated.resubmission import Resubmission
@@ -45,15 +45,15 @@ def deferred_batches_return_in_reverse(patch):
 @plant("deferral-once", by=simulated(FULL_ENTRIES, *_ONCE))
 def a_deferred_command_has_been_applied(patch):
     """The command that does not fit keeps its effect, and is submitted again."""
-    apply = state_machine._apply_commands
+    apply = command_loop._apply_commands
 
     def leaky(commands, changes, *rest):
         replies = yield from apply(commands, changes, *rest)
         if len(replies) < len(commands):
-            state_machine._execute(commands[len(replies)], changes)
+            command_loop._execute(commands[len(replies)], changes)
         return replies
 
-    patch.setattr(state_machine, "_apply_commands", leaky)
+    patch.setattr(command_loop, "_apply_commands", leaky)
 
 
 @plant("deferral-once", by=Checks((test_resubmission.test_a_pipeline_keeps_its_order,)))

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.errors import InvariantBroken, UnknownFormat
-from raftkv.kv import digest, state_machine
+from raftkv.kv import command_loop, digest
 from raftkv.kv.batch import NO_OFFSETS, Batch
 from raftkv.kv.command import Write
 from raftkv.kv.commands import strings
@@ -258,7 +258,7 @@ def a_bug_in_a_command_stops_applying(patch: pytest.MonkeyPatch) -> None:
                 replies.append(error.failure)
         return replies
 
-    patch.setattr(state_machine, "_apply_commands", apply)
+    patch.setattr(command_loop, "_apply_commands", apply)
 
 
 def _failing(command: strings.IncrementBy, changes: Changes) -> Reply:

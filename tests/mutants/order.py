@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftkv.kv import state_machine as machine_module
+from raftkv.kv import command_loop
 from raftkv.kv.command import Kind, Read, Write
 from raftkv.kv.execute import read_one
 from raftkv.kv.keyspace import Changes
@@ -34,7 +34,7 @@ def a_read_overtakes_the_writes_of_its_connection(patch: pytest.MonkeyPatch) -> 
 @plant("connection-order", by=simulated(scenarios.QUIET, "linearizable reads", "order on a connection"))
 def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
     """A logged read between the writes of a connection is executed after all of those writes."""
-    apply = machine_module._apply_commands
+    apply = command_loop._apply_commands
 
     def last(commands: list[Read | Write], changes: Changes, *rest: Any) -> Generator[Any, None, list[Reply]]:
         replies = yield from apply(commands, changes, *rest)
@@ -43,7 +43,7 @@ def reads_between_writes_come_last(patch: pytest.MonkeyPatch) -> None:
             for each, reply in zip(commands, replies, strict=True)
         ]
 
-    patch.setattr(machine_module, "_apply_commands", last)
+    patch.setattr(command_loop, "_apply_commands", last)
 
 
 @plant("failover-order", by=simulated(scenarios.ELECTIONS, "linearizable reads", "order on a connection"))

@@ -15,7 +15,7 @@ from raftkv.client import raw_replies
 from raftkv.codec import peer_messages, resp, wal_record
 from raftkv.codec.frames import FrameDecoder
 from raftkv.history import protocol as history_protocol
-from raftkv.kv import state_machine
+from raftkv.kv import command_loop
 from raftkv.kv.acl import rules as acl_rules
 from raftkv.kv.algorithms import glob
 from raftkv.kv.commands import leases, table
@@ -152,7 +152,7 @@ def message_errors_are_not_translated(patch: pytest.MonkeyPatch) -> None:
 @plant("malformed-input", by=Fuzzing("batches"))
 def command_errors_are_not_translated(patch: pytest.MonkeyPatch) -> None:
     """The errors of the library that decodes commands escape."""
-    patch.setattr(state_machine, "decode_applied", _decode_raw)
+    patch.setattr(command_loop, "decode_applied", _decode_raw)
 
 
 @plant("malformed-input", by=Fuzzing("records"))

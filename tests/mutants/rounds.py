@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from raftkv.kv import state_machine
+from raftkv.kv import command_loop
 from raftkv.kv.execute import read_one
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.scripts.replay import Replay
@@ -68,7 +68,7 @@ def publish_is_no_barrier(patch):
 @plant("long-logged-read", by=Checks((test_logged_reads.test_the_limits_of_an_entry_never_fail_a_read,)))
 def a_long_read_stays_in_the_entry(patch):
     """A logged read is executed like a point read, and fails at the entry's limits."""
-    patch.setattr(state_machine, "apply_if_short", lambda read, changes, free: (read_one(read.command, changes), 0))
+    patch.setattr(command_loop, "apply_if_short", lambda read, changes, free: (read_one(read.command, changes), 0))
 
 
 @plant("long-logged-read", by=Checks((test_logged_reads.test_a_withdrawn_read_holds_back_only_its_own_connection,)))

@@ -4,7 +4,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raftkv.kv import state_machine
+from raftkv.kv import command_loop, state_machine
 from raftkv.kv.commands import table, transactions
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import decode_applied
@@ -174,7 +174,7 @@ _REJECTS = test_command_versions.test_version_1_rejects_a_newer_command_like_an_
 def version_1_applies_newer_commands(patch):
     """An upgraded node applies a command that release 0.1.0 rejects."""
     patch.setattr(table, "stop_at_unknown", lambda data, classes, version: None)
-    patch.setattr(state_machine, "decode_applied", lambda data, version: decode_applied(data, 2))
+    patch.setattr(command_loop, "decode_applied", lambda data, version: decode_applied(data, 2))
 
 
 @plant("v1-unknown-command", by=Checks((partial(_REJECTS, "in a transaction"),)))
