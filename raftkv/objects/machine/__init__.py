@@ -10,6 +10,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     proxy.py             the object that `Machine.replicated` returns
     programs.py          lists the command versions that each process supports
     state.py             applies records to a machine: versions, rollback, determinism checks
+    replay_rules.py      decides whether a replay by an edited class replaces the stored state
     records.py           the stored format of records and snapshots
     outcomes.py          compares what calls did in this process with what the journal records
     digests.py           the hashes of states and results that it compares

@@ -14,6 +14,8 @@ Invariants:
 - A process in which a call has another effect than the journal records stops following (see `outcomes`).
 - A migration, or an accepted change of the class, begins a new *generation* of the state and stops older programs.
 - A replay of the calls that a snapshot covers drops none of them, and logs a warning if it changes the data.
+
+`replay_rules` decides whether the result of a replay replaces the stored state.
 """
 
 from __future__ import annotations
@@ -46,6 +48,13 @@ from raftkv.objects.machine.records import (
     TypedSaved,
 )
 from raftkv.objects.machine.records import Call as Call
+from raftkv.objects.machine.replay_rules import (
+    DivergenceAction,
+    ReplayAction,
+    ReplayCause,
+    decide_divergence,
+    decide_replay,
+)
 from raftkv.objects.machine.saving import begin_history, serialise
 from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter, undeclared_field
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
@@ -245,7 +254,8 @@ class MachineState:
 
     def _diverge(self, how: str) -> None:
         """Stop, or else begin a new generation of the state, if the program has asked for that."""
-        if not (self.opening and self._accept_changes):
+        action = decide_divergence(opening=self.opening, accept_changes=self._accept_changes, rewritten=self.rewritten)
+        if action is DivergenceAction.STOP:
             raise UnknownFormat(
                 f"{self._kind.__name__} has changed or is not deterministic: {how}. Run the same code everywhere, and "
                 "give a changed command a new version; or let this code rewrite the state with accept_changes=True"
@@ -253,7 +263,7 @@ class MachineState:
         if how not in self._reported_changes:
             self._reported_changes.add(how)
             self._report_replay({"unknown"}, f"accept_changes=True, and {how}")
-        if not self.rewritten:
+        if action is DivergenceAction.REPLACE:
             self._generation += 1
             self.rewritten = True
 
@@ -294,15 +304,17 @@ class MachineState:
     def _load(self, saved: TypedSaved) -> None:
         """Load the state of `saved`, or replay its history if this class would refuse the state or lose types."""
         accept_changes = self.opening and self._accept_changes
-        if accept_changes and self._rebuild(saved, accept_changes=True):
+        if accept_changes and self._rebuild(saved, ReplayCause.ACCEPTED_CHANGES, "accept_changes=True"):
             return
         try:
             loaded = load(self._kind, saved, may_migrate=self.opening, accept_changes=accept_changes)
         except UnknownFormat as error:
-            if self._rebuild(saved, refusal=error):
+            cause = ReplayCause.REJECTION if is_rejection(error) else ReplayCause.MISMATCH
+            if self._rebuild(saved, cause, str(error)):
                 return
             raise
-        if not loaded.migrated and lost_types(saved, loaded) and self._rebuild(saved):
+        loses_types = not loaded.migrated and lost_types(saved, loaded)
+        if loses_types and self._rebuild(saved, ReplayCause.LOST_TYPES, "the snapshot would lose types"):
             return
         for name in lost_types(saved, loaded):
             self._report_conversion(f"values of {name} are restored without their type; {_LOST_TYPE_ADVICE}")
@@ -314,14 +326,9 @@ class MachineState:
         self.machine, self._saved, self._corrector, self.rewritten = loaded
         self._history, self._replay, self._replay_bytes, self._outside_fields = history, [], 0, None
 
-    def _rebuild(
-        self, saved: TypedSaved, *, accept_changes: bool = False, refusal: UnknownFormat | None = None
-    ) -> bool:
-        """Replay the call history of `saved`, and return whether the result was adopted.
-
-        As in the journal, it must have the same data, unless changes are accepted or its start was migrated.
-        `refusal` says why `saved` itself did not load. If the hook rejected it, every saved value must survive.
-        """
+    def _rebuild(self, saved: TypedSaved, cause: ReplayCause, reason: str) -> bool:
+        """Replay the call history of `saved`, and return whether the result was adopted. A warning gives `reason`."""
+        accept_changes = cause is ReplayCause.ACCEPTED_CHANGES
         if saved.history is None or not saved.history.chunks or saved.digest is None:
             return False
         try:
@@ -332,15 +339,14 @@ class MachineState:
                 _events.warning("calls_not_replayed", machine=self._kind.__name__, reason=str(error))
             return False
         differs = difference(saved.digest, digest) is not None
-        if differs and not (accept_changes or replayed.rewritten):
-            return False
         lost = unmatched_paths(saved.digest, digest)
-        if lost and refusal is not None and is_rejection(refusal):
+        action = decide_replay(cause, differs=differs, migrated=replayed.rewritten, loses_values=bool(lost))
+        if action is ReplayAction.DISCARD:
             return False
-        if differs or replayed.rewritten:
-            cause = "accept_changes=True" if accept_changes else refusal or "the snapshot would lose types"
-            self._report_replay(lost | unmatched_paths(digest, saved.digest), str(cause))
-        self._start_from(Loaded(replayed.machine, replayed._saved, replayed._corrector, differs), replayed._history)
+        if action is not ReplayAction.USE:
+            self._report_replay(lost | unmatched_paths(digest, saved.digest), reason)
+        loaded = Loaded(replayed.machine, replayed._saved, replayed._corrector, action is ReplayAction.REPLACE)
+        self._start_from(loaded, replayed._history)
         self._replay, self._replay_bytes = replayed._replay, replayed._replay_bytes
         self._outside_fields = replayed._outside_fields
         return True
