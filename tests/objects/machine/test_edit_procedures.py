@@ -143,3 +143,44 @@ def test_declaring_the_types_removes_the_calls_that_a_purge_leaves(make_node, mo
     assert survives_a_purge()
     assert add_as(Declared, node) == Decimal(secret) + 2 * PRICE
     assert not survives_a_purge()
+
+
+class WithImport(Bare):
+    @raftkv.command
+    def import_price(self, item: str, euros: Decimal) -> None:
+        self.euros[item] = euros
+
+    @raftkv.query
+    def all_prices(self) -> dict[str, Decimal]:
+        return self.euros
+
+
+class Corrected(WithImport):
+    @raftkv.command
+    def add(self, item: str, euros: Decimal) -> Decimal:
+        self.euros[item] = self.euros.get(item, 0) + 2 * euros
+        return self.euros[item]
+
+
+class CorrectedAndRetired(Corrected):
+    @raftkv.command
+    def import_price(self, item: str, euros: Decimal) -> None:
+        raise RuntimeError("the import is over")
+
+
+@pytest.mark.parametrize("retired_too_early", [False, True])
+def test_a_correction_applies_if_the_retired_command_has_its_old_body(make_node, retired_too_early):
+    node = make_node().start()
+
+    def prices_in(kind, **options):
+        with kind.replicated(node, "prices", **options) as prices:
+            prices.add("tea", Decimal(0))  # so that closing saves a snapshot
+            return prices.all_prices()
+
+    with WithImport.replicated(node, "prices") as prices:
+        prices.import_price("milk", PRICE)
+        prices.add("tea", PRICE)
+    if retired_too_early:
+        assert prices_in(CorrectedAndRetired, accept_changes=True) == {"milk": PRICE, "tea": PRICE}
+    assert prices_in(Corrected, accept_changes=True) == {"milk": PRICE, "tea": 2 * PRICE}
+    assert prices_in(CorrectedAndRetired) == {"milk": PRICE, "tea": 2 * PRICE}
