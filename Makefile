@@ -7,7 +7,8 @@
 # Without cached bytecode, every node that a test starts would spend 0.5 s compiling.
 unexport PYTHONDONTWRITEBYTECODE
 
-PYTHON ?= python3
+# By default, python3 if it can run a node, and otherwise another Python that can.
+PYTHON ?=
 VENV := .venv
 BIN := $(VENV)/bin
 # Test processes. Many tests wait for nodes, so it takes more than two to keep two cores busy.
@@ -79,14 +80,19 @@ help:
 
 # An environment keeps the Python that created it. Fail instead of silently ignoring a different PYTHON.
 same-python:
-ifneq ($(origin PYTHON),file)
+ifneq ($(PYTHON),)
 	@test ! -x $(BIN)/python || test "$$($(PYTHON) -VV)" = "$$($(BIN)/python -VV)" || { \
 		echo "$(VENV) has $$($(BIN)/python -V), which is not PYTHON=$(PYTHON): add VENV=build/NAME, or run make clean first" >&2; exit 1; }
 endif
 
 $(DEPENDENCIES): setup.cfg pyproject.toml $(CONSTRAINTS) | same-python
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "raftkv needs Python 3.11 or newer; run make PYTHON=python3.12 (this is %s)" % sys.version.split()[0])'
+ifeq ($(PYTHON),)
+	@test -x $(BIN)/python || { python=$$(sh .ci/find-python) && echo "$$python -m venv $(VENV)" && "$$python" -m venv $(VENV); }
+	@sh .ci/find-python $(BIN)/python || { echo "Run make clean, and then make again." >&2; exit 1; }
+else
+	@sh .ci/find-python $(PYTHON) || { echo "Without PYTHON, make finds one." >&2; exit 1; }
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
+endif
 	@$(call setting,options,install_requires) $(if $(LOWEST),| sed 's/>=/==/') > $(VENV)/runtime.txt
 	@# uv does not read pip's configuration, so it is not used where that names another index.
 	@$(BIN)/python -m pip config list | grep -q '[.]index-url' || $(PIP) --only-binary uv uv || true

@@ -16,6 +16,7 @@ import click
 import msgspec
 
 from raftkv.server.process.signals import interrupt_on_termination
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv_bench import legacy_labels
 from raftkv_bench.polling import BenchmarkFailed
 
@@ -372,9 +373,12 @@ def _measure(
 ) -> _Run:
     """Run the scenarios and write the output files."""
     from raftkv_bench import preflight, terminal
+    from raftkv_bench.results import OWN_CLUSTER_SUITE
     from raftkv_bench.scenarios import run
     from raftkv_bench.suites import LIMIT_S
 
+    if suite != OWN_CLUSTER_SUITE:
+        require_rocksdb()
     interrupt_on_termination()  # on a stop signal, kill the servers and write the partial results
     directory = output or Path(f"raftkv-bench-{datetime.now():%Y%m%d-%H%M%S}")
     directory.mkdir(parents=True, exist_ok=True)  # fail on an unwritable path now, not after the whole run

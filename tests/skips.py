@@ -20,6 +20,7 @@ OTHER_STEPS = {
     r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",
     r"NEWER_REDIS_SERVERS": "set NEWER_REDIS_SERVERS (see tests/README.md)",
+    r"CLIENT_PYTHON": "set CLIENT_PYTHON (see tests/README.md)",
     r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see tests/README.md)",
 }
 

@@ -15,6 +15,7 @@ from msgspec import Struct
 from raftkv.errors import InvalidSettings
 from raftkv.server.process.signals import interrupt_on_termination
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv_cli.chaos.checker import check_history
 from raftkv_cli.chaos.history import read_history
 from raftkv_cli.chaos.run import HISTORY_FILE, Report, Run, Settings
@@ -103,6 +104,7 @@ def chaos(
         return
     if sys.platform == "win32":
         raise InvalidSettings("Windows has no SIGSTOP: raftkv chaos needs Linux")
+    require_rocksdb()
     interrupt_on_termination()  # clean up on SIGTERM too, or a paused node or a mount would outlive this process
     first = random.SystemRandom().randrange(1_000_000) if seed is None else seed
     reports = []

@@ -17,6 +17,7 @@ from msgspec import Struct
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import InvalidSettings, ReplyError, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.default_server import DEFAULT_DIRECTORY
@@ -132,6 +133,7 @@ def start(
     settings file, these options go in the [development] table. All other settings are those of `raftkv node`; they can
     also come from the environment or from --config, and are passed to every node.
     """
+    require_rocksdb()
     found_in(ctx).raise_problems()
     ports = Ports.from_base(base_port, nodes * groups)
     if ports.admin[-1] > 65535:

@@ -24,6 +24,7 @@ from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, ReplyError
 from raftkv.history.protocol import ListWrites, Place, PlanUndo, Write
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv.tasks import Tasks
 from raftkv_cli.devcluster import demo_worker
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
@@ -88,6 +89,7 @@ def demo(as_json: bool) -> None:
     acknowledged write. Then sends FLUSHALL and puts every key back. Last, kills a worker in the middle of a task, which
     another worker finishes. Takes less than a minute. Exits with 1 if a check fails.
     """
+    require_rocksdb()
     directory = Path(tempfile.mkdtemp(prefix="raftkv-demo-"))
     nodes = Nodes(plan(directory, Ports.free(3), NODE_OPTIONS))
     state = Demo(nodes, quiet=as_json)

@@ -19,6 +19,7 @@ from click.core import ParameterSource
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, PathOrUrl, Tuning, UserField, flag, user_fields
 from raftkv.server.startup.first_start import import_while_listening
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv.text.files import read_text
 from raftkv_cli.arguments import WARNINGS_KEY
 from raftkv_cli.config.file import config_option
@@ -204,6 +205,7 @@ def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> 
     --config file (log_level), in that order of precedence. `raftkv config check` validates the settings, and `raftkv
     config show` shows where each value comes from.
     """
+    require_rocksdb()
     settings = settings_from(ctx, stop_at_end_of_input=stop_at_end_of_input)
     _warn_of_unused_input(ctx, settings)
     settings = import_while_listening(settings, "raftkv.server.process.main")

@@ -19,6 +19,7 @@ from raftkv.recovery.force_new_cluster import Survivor, survivor, suspension
 from raftkv.recovery.force_new_cluster import recover as begin_epoch
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv.storage.wal.corrupt_log import CorruptEntry
 from raftkv.storage.wal.wal import LOCK_PATH, Wal
 from raftkv_cli.config.value_types import UserPath
@@ -122,6 +123,7 @@ def _opened(data_dir: Path) -> Iterator[tuple[OsDisk, Wal, Identity, Stored, byt
     from raftkv.storage.state.directory import StateDirectory
     from raftkv.storage.state.rocksdb import RocksEngine
 
+    require_rocksdb()
     check_user(data_dir)
     events = structlog.wrap_logger(structlog.PrintLogger(sys.stderr))  # standard output is reserved for the result
     disk = OsDisk(data_dir)

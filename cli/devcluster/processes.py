@@ -20,6 +20,7 @@ from msgspec import Struct
 
 from raftkv.net.loopback import HOST, Ports
 from raftkv.server.process.signals import stop_signals_blocked
+from raftkv.storage.state.binding import require_rocksdb
 from raftkv_cli.config.options import PREFIX
 
 __all__ = ["HOST", "STOP_SECONDS", "STOP_WITH_PARENT", "NodeProcess", "NodeSpec", "Nodes", "Ports", "plan"]
@@ -161,6 +162,7 @@ class Nodes:
     """The nodes of one local cluster. As a context manager, it kills all remaining processes on exit."""
 
     def __init__(self, specs: list[NodeSpec]) -> None:
+        require_rocksdb()
         self.specs = specs
         self.running: dict[str, NodeProcess] = {}
 

@@ -376,6 +376,9 @@ class Node(EmbeddedNode):
             Corrupt, StorageError: The data directory is unusable.
             Unavailable: The cluster did not serve in time. The message names the cause. The node has been stopped again.
         """
+        from raftkv.storage.state.binding import require_rocksdb
+
+        require_rocksdb()
         if str(_thread.start_new_thread.__module__).partition(".")[0] in ("gevent", "eventlet"):
             raise InvalidSettings(
                 "gevent or eventlet has patched threading, so an embedded node would block all greenlets forever; "

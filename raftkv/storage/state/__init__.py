@@ -14,6 +14,7 @@ Modules
     `reclaim`           returns the space of deleted rows to the file system
     `live_size`         distinguishes live data from garbage near the quota
     `checkpoints`       copies an open store without holding the GIL
+    `binding`           checks that RocksDB is installed
     `after_fork`        makes RocksDB usable in a forked child
     `directory`         `StateDirectory`: the live generation, checkpoints, snapshot installation and quarantine
     `snapshot_staging`  assembles and verifies a snapshot, and resumes interrupted transfers

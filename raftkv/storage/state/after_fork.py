@@ -17,13 +17,12 @@ from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
-import rocksdict
-
 from raftkv.errors import StorageError
+from raftkv.storage.state.binding import require_rocksdb
 
 _EXTENSION = "rocksdict.rocksdict"
 _MFD_CLOEXEC = 1
-_current: ModuleType = rocksdict
+_current: ModuleType | None = None
 _used_by: int | None = None
 """The process that has opened a database with `_current`."""
 
@@ -32,10 +31,14 @@ def usable_rocksdict() -> ModuleType:
     """Return the module with which this process opens databases.
 
     Raises:
+        InvalidSettings: rocksdict is not installed.
         StorageError: the copy cannot be loaded.
     """
     global _current, _used_by
-    if _used_by not in (None, os.getpid()):
+    if _current is None:
+        require_rocksdb()
+        _current = importlib.import_module("rocksdict")
+    elif _used_by != os.getpid():
         try:
             _current = _load_copy()
         except (OSError, ImportError) as error:

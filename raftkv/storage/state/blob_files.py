@@ -16,13 +16,14 @@ The code relies on these properties of RocksDB 9.8:
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
-
-import rocksdict
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftkv.errors import StorageError
 from raftkv.kv.encoding import STATE_LAYOUT
 from raftkv.kv.versions.rules import RULES
+
+if TYPE_CHECKING:
+    import rocksdict
 
 MIN_VALUE_BYTES: Final = 16 << 10
 FILE_BYTES: Final = 32 << 20

@@ -32,9 +32,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import accumulate, chain, starmap
 from pathlib import Path
-from typing import Final
-
-import rocksdict
+from typing import TYPE_CHECKING, Final
 
 from raftkv.kv.coordination.rows import TIMERS
 from raftkv.kv.databases import SPACES
@@ -45,6 +43,9 @@ from raftkv.storage.state.blob_files import FILE_BYTES, BlobFile, collect_oldest
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.live_size import LiveSize
 from raftkv.threads import NodeThread
+
+if TYPE_CHECKING:
+    import rocksdict
 
 MIN_BYTES: Final = 8 << 20
 """A smaller store is compacted only if space is short."""

@@ -35,7 +35,6 @@ from itertools import islice
 from pathlib import Path, PurePath
 from typing import Final, cast
 
-import rocksdict
 from msgspec import Struct
 
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
@@ -49,6 +48,9 @@ from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.gaps import Gaps
 from raftkv.storage.state.reclaim import Reclaimer
 from raftkv.threads import current
+
+with contextlib.suppress(ModuleNotFoundError):  # opening a store reports it
+    import rocksdict
 
 _PAGE_ROWS: Final = 256
 """The rows per page of a view's scan, and between releases of the GIL in a long iteration."""
