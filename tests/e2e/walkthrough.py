@@ -78,4 +78,5 @@ if __name__ == "__main__":
     reader = Reader()
     for page in sys.argv[1:]:
         for language, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", Path(page).read_text(encoding="utf-8")):
-            getattr(reader, language)(block)
+            if language != "text":  # sample output
+                getattr(reader, language)(block)
