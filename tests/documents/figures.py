@@ -1,0 +1,299 @@
+"""The figures that the documents quote from the published benchmark run.
+
+After replacing that run, `python -m tests.documents.figures` writes its figures into the pages.
+"""
+
+import re
+from functools import cache, partial
+from pathlib import Path
+
+from raftkv_bench.results import read
+from raftkv_bench.tables import marks, number
+from raftkv_bench.workloads import isolation, shared_connection
+
+ROOT = Path(__file__).resolve().parents[2]
+FIGURE = r"(\d(?:[\d,.]*\d)?[*†]*)"
+SYSTEMS = ("raftkv", "etcd", "Redis")
+OUTAGE = "write outage, median"
+BULLMQ = "BullMQ, concurrency 50"
+
+
+class Quote:
+    """A passage of a page, with `{}` in place of each of its `figures`. Line breaks do not matter."""
+
+    def __init__(self, passage, *figures):
+        self.passage = passage
+        self.figures = tuple(one if isinstance(one, str) else number(one) for one in figures)
+        self.pattern = re.compile(r"\s+".join(map(re.escape, passage.split())).replace(r"\{\}", FIGURE))
+
+    def update(self, text):
+        """Return `text` with the run's figures in this passage."""
+        matches = list(self.pattern.finditer(text))
+        assert len(matches) == 1, f"the page has this passage {len(matches)} times: {self.passage}"
+        for group, figure in reversed(list(enumerate(self.figures, 1))):
+            start, end = matches[0].span(group)
+            text = text[:start] + figure + text[end:]
+        return text
+
+
+@cache
+def figures_of(report):
+    """Return the figures in a folder of the published run. The main report's folder is ""."""
+    results = read(ROOT / "benchmarks/reference" / report / "results.json")
+    return {(one.scenario, one.label, one.system): one for one in results.figures}
+
+
+def median(report, scenario, label, system="raftkv"):
+    return figures_of(report)[scenario, label, system].median
+
+
+def marked(report, scenario, label, system="raftkv"):
+    """Return a rate with the footnote marks that its report gives it."""
+    figure = figures_of(report)[scenario, label, system]
+    return number(figure.median) + marks(figure)
+
+
+def millions(value):
+    return f"{value / 1e6:.1f}"
+
+
+def bullmq_slowdown():
+    rate = partial(median, "queues", f"Job queues: {BULLMQ}")
+    labels = [f"{BULLMQ}, leader, {backlog} jobs" for backlog in ("2,000", "20,000")]
+    factors = sorted(round(rate(label, "Redis") / rate(label)) for label in labels)
+    yield Quote("{} to {} times slower", *map(str, factors))
+
+
+def headlines():
+    for row, label in (
+        ("SET/s, 1 client", "SET, 1 client"),
+        ("SET/s, 64 clients", "SET, 64 clients"),
+        ("linearizable GET/s, 64 clients", "GET, 64 clients"),
+    ):
+        yield Quote(f"| {row} |" + " {} |" * 3, *(marked("", "SET and GET", label, one) for one in SYSTEMS))
+    shared = shared_connection.COSTS, f"{shared_connection.CACHE.name}, leader"
+    queue = f"Job queues: {BULLMQ}", f"{BULLMQ}, leader, 20,000 jobs"
+    for row, *source in (
+        ("SET/s, 64 clients, pipelines of 32", "", "Pipelined", "SET, 64 clients x 32"),
+        ("linearizable GET/s, 64 clients, pipelines of 32", "", "Pipelined", "GET, 64 clients x 32"),
+        ("requests/s on one shared connection, 50 handlers", "", *shared),
+        ("BullMQ jobs/s, one worker with concurrency 50", "queues", *queue),
+    ):
+        yield Quote(f"| {row} |" + " {} | not measured | {} |", marked(*source), marked(*source, "Redis"))
+    outage = partial(median, "", "Leader killed", OUTAGE)
+    yield Quote("| write outage, leader killed (median) | {} ms | {} ms | no failover |", outage(), outage("etcd"))
+    reads = partial(median, "dict", "Local reads")
+    yield Quote("serves {} local reads", round(reads("first reads, 20,000 keys"), -3))
+    yield Quote("{} million when the reads repeat", millions(reads("repeated reads, 20,000 keys")))
+
+
+def requests():
+    for command in ("SET", "GET"):
+        for clients in ("1 client", "64 clients", "1,000 clients"):
+            yield request_row(f"{command} | 100 B | {clients.split()[0]}", "SET and GET", command, f", {clients}")
+        yield request_row(f"{command}, pipelines of 32 | 100 B | 64", "Pipelined", f"{command}, 64 clients x 32")
+    yield request_row("SET | 16 KiB | 8", "Value size", "SET, 8 clients", ", 16,384 bytes")
+    yield request_row("SET | 1 MiB | 8", "Value size", "SET, 8 clients", ", 1,048,576 bytes")
+    rate = partial(marked, "", "Mixed workload", "requests, 64 clients")
+    latencies = [median("", "Mixed workload", f"{one}, 64 clients") for one in ("p50", "p99")]
+    row = "| a mix of TTLs, hashes and sorted sets | | 64 | {} | {} ms, {} ms | | {} |"
+    yield Quote(row, rate(), *latencies, rate("Redis"))
+    rate = partial(marked, "", "Lua scripts", "counters, 64 clients")
+    yield Quote("| a Lua script that rewrites five counters | | 64 | {} | | | {} |", rate(), rate("Redis"))
+    cpu_time = partial(median, "", "CPU time per request", "CPU time of all servers, SET")
+    yield Quote("a SET takes {} µs", cpu_time())
+    yield Quote("In etcd it takes {} µs, and in Redis {} µs", cpu_time("etcd"), cpu_time("Redis"))
+    factors = [one.median for one in figures_of("").values() if one.scenario == "Small operations on long strings"]
+    yield Quote("up to about {} times the CPU time", f"{max(factors):.1f}")
+
+
+def request_row(row, scenario, name, parameter=""):
+    rate = partial(marked, "", scenario, name + parameter)
+    latencies = [median("", scenario, f"{name}: {one}{parameter}") for one in ("p50", "p99")]
+    if scenario == "Pipelined":
+        return Quote(f"| {row} |" + " {} | {} ms, {} ms | | {} |", rate(), *latencies, rate("Redis"))
+    return Quote(f"| {row} |" + " {} | {} ms, {} ms | {} | {} |", rate(), *latencies, rate("etcd"), rate("Redis"))
+
+
+def shared_connections():
+    rate = partial(median, "", shared_connection.COSTS)
+    trips = partial(median, "", "Shared connection: round trips")
+    for row, name in (
+        ("80% GET and 20% SET", "50 handlers, 80% GET and 20% SET"),
+        ("HSET and HGETALL", "50 handlers, HSET and HGETALL"),
+        ("a script, GET and EXPIRE, in lockstep", "50 handlers in lockstep, a script, GET and EXPIRE"),
+    ):
+        leader, follower = f"{name}, leader", f"{name}, follower"
+        rates = rate(leader), rate(follower), rate(leader, "Redis")
+        yield Quote(f"| {row} |" + " {} | {} | {} | {}, {} |", *rates, trips(leader), trips(follower))
+
+
+def job_queues():
+    for rate in figures_of("queues").values():
+        if rate.system == "raftkv" and rate.name.endswith(", leader"):
+            value = partial(median, "queues", rate.scenario)
+            row = f"| {rate.name.removesuffix(', leader')} | {rate.at:,.0f} |" + " {} | {} | {} | {} µs | {} µs |"
+            rates = rate.median, value(rate.label.replace("leader", "follower")), value(rate.label, "Redis")
+            cpu_time = rate.label.replace("leader", "leader: CPU time of all servers")
+            yield Quote(row, *rates, value(cpu_time), value(cpu_time, "Redis"))
+
+
+def failover():
+    for row, scenario in (
+        ("stopped with SIGTERM", "Leader stopped"),
+        ("killed", "Leader killed"),
+        ("frozen, as after a machine failure", "Leader frozen"),
+    ):
+        outage = partial(median, "", scenario, OUTAGE)
+        yield Quote(f"| the leader is {row} |" + " {} ms |" * 2, outage(), outage("etcd"))
+    frozen = partial(median, "", "Leader frozen", OUTAGE)
+    yield Quote("costs raftkv {} ms and etcd {} ms", frozen("raftkv, timeout 300 ms"), frozen("etcd, timeout 300 ms"))
+
+
+def growth():
+    sizes = "10,000 keys", "1,000,000 keys", "10,000,000 keys"
+    for row, name, cell in (
+        ("SET/s, 64 clients", "SET, 64 clients", " {} |"),
+        ("the same, right after loading the keys", "SET, 64 clients, right after loading", " {} |"),
+        ("peak memory of a node", "peak server memory", " {} MB |"),
+        ("disk of a node, with its history", "disk of the largest server", " {} MB |"),
+        ("restart after a crash, median of three", "restart", " {} s |"),
+    ):
+        yield Quote(f"| {row} |" + cell * 3, *(median("growth", "Growth", f"{name}, {size}") for size in sizes))
+    slowest = max(max(figures_of("growth")["Growth", f"restart, {size}", "raftkv"].values) for size in sizes)
+    yield Quote("those restarts takes about {} s", f"{slowest:.0f}")
+
+
+def sharding():
+    writes = partial(median, "sharding", "Sharding: writes")
+    yield Quote("the rate of SET {} times", writes("two groups relative to one, with a core each"))
+    yield Quote("| one, on one core | 64 | {} |", writes("SET, one group on one core"))
+    yield Quote("| two, with a core each | 128 | {} |", writes("SET, two groups with a core each"))
+    yield Quote("| one, on both cores | 128 | {} |", writes("SET, one group on both cores"))
+    yield Quote("| four, on both cores | 256 | {} |", writes("SET, four groups on two cores"))
+    split = partial(median, "sharding", "Sharding: a split")
+    yield Quote("for {} ms with 10,000 keys", split("pause of writes, 10,000 keys"))
+    yield Quote("for {} ms with a million", split("pause of writes, 1,000,000 keys"))
+    yield Quote("each other's keys after {} s", split("split and sweep, 1,000,000 keys"))
+
+
+def tls():
+    def percent(label):
+        return str(round(100 * median("", "TLS", label, "raftkv, TLS") / median("", "TLS", label)))
+
+    yield Quote("{}% of the plain rate for SET and {}% for GET", percent("SET, 1 client"), percent("GET, 1 client"))
+    yield Quote("the figures are {}% and {}%", percent("SET, 64 clients"), percent("GET, 64 clients"))
+
+
+def dict_writes():
+    def embedded(label):
+        systems = "raftkv", "PySyncObj", "PySyncObj, batches every 5 ms", "PySyncObj without batches"
+        return [median("", "Embedded dict", label, system) for system in systems]
+
+    yield Quote("| median time of one write |" + " {} ms |" * 4, *embedded("sequential writes, p50"))
+    yield Quote("| writes/s, 1,000 at a time |" + " {} |" * 4, *embedded("writes, 1,000 outstanding"))
+
+
+def large_dict():
+    value = partial(median, "dict", "Large dict")
+    systems = "raftkv", "PySyncObj", "diskcache"
+
+    def compared(label):
+        return [value(label, system) for system in systems]
+
+    yield Quote("| sequential writes/s | {} | {} | {} |", *compared("writes"))
+    yield Quote("| the same, beside a CPU-bound thread | {} | {} | {} |", *compared("writes beside a CPU-bound thread"))
+    yield Quote("| first of a million keys | {} ms | {} ms | {} ms |", *compared("first key, all items"))
+    yield Quote("| the same, with `scan()` | {} ms | | |", value("first item of scan(), all items"))
+    costs = "", ": memory above idle"
+    loops = [value(f"loop over items(){cost}", system) for system in systems for cost in costs]
+    yield Quote("| loop over a million items; extra memory |" + " {} s; {} MB |" * 3, *loops)
+    yield Quote("| the same, with `scan()` | {} s; {} MB | | |", *(value(f"loop over scan(){cost}") for cost in costs))
+
+
+def local_reads():
+    rate = partial(median, "dict", "Local reads", "first reads, 20,000 keys")
+    yield Quote("| first reads of 20,000 keys | {} | {} million |", round(rate(), -3), millions(rate("PySyncObj")))
+    for row, label in (
+        ("repeated reads of 1,000 keys", "repeated reads, 1,000 keys"),
+        ("repeated reads of 20,000 keys", "repeated reads, 20,000 keys"),
+        ("repeated reads of 5,000 documents", "repeated reads of documents, 5,000 keys"),
+    ):
+        rate = partial(median, "dict", "Local reads", label)
+        yield Quote(f"| {row} |" + " {} million |" * 2, millions(rate()), millions(rate("PySyncObj")))
+
+
+def files_and_coordination():
+    file = partial(median, "fs", "Large file")
+    yield Quote("| a file of 1 GiB, written and read | {} and {} MiB/s | |", file("write"), file("read"))
+    locks = partial(median, "coordination", "Lock handoffs")
+    handoffs = [locks(f"handoffs, {count} clients", system) for system in ("raftkv", "etcd") for count in (8, 64)]
+    yield Quote("| lock handoffs/s, 8 and 64 clients | {} and {} | etcd: {} and {} |", *handoffs)
+    watch = partial(median, "coordination", "Watch delivery", "100 watchers at the leader: p99")
+    yield Quote("| watch delivery p99, 100 watchers at the leader | {} ms | etcd: {} ms |", watch(), watch("etcd"))
+    tasks = partial(median, "coordination", "Empty tasks")
+    completed = [tasks("completed, 4 workers", system) for system in ("raftkv", "Celery", "RQ", "RQ without fork")]
+    yield Quote("| empty tasks completed/s, 4 workers | {} | Celery: {}; RQ: {}, or {} without fork |", *completed)
+    enqueued = [tasks("enqueued by one producer", system) for system in ("raftkv", "Celery", "RQ")]
+    yield Quote("| tasks enqueued/s by one sequential producer | {} | Celery: {}; RQ: {} |", *enqueued)
+
+
+def heavy_load():
+    def beside(neighbour):
+        return median("", isolation.TITLE, f"{neighbour}: p99")
+
+    def overloaded(name):
+        return median("", "Overload", f"SET of 1 MiB, 6 times capacity: {name}")
+
+    row = "| ordinary clients' p99 beside 2,000 pipelining writers | {} ms | alone: {} ms |"
+    yield Quote(row, beside("2,000 clients pipelining 50 writes"), beside("no neighbour"))
+    row = "| the same, beside 500 writers of 1 MiB | {} ms | |"
+    yield Quote(row, beside("500 clients writing 1 MiB (twice the in-flight limit)"))
+    row = "| the same, at six times the capacity for SETs of 1 MiB | {} ms | those SETs: a median of {} s |"
+    yield Quote(row, overloaded("ordinary clients, p99"), overloaded("completed, p50") / 1000)
+    yield Quote("| a node's peak memory in that overload | {} MB | |", overloaded("peak node memory"))
+    for row, name in (
+        ("slowest request, with a log compaction every second", "slowest"),
+        ("the disk's slowest fsync in that run", "slowest concurrent 4 KiB fsync"),
+    ):
+        labels = [f"{run}: {name}, 1,000,000 keys" for run in ("1 compaction/s", "no compaction")]
+        times = [median("", "Log compaction", label) for label in labels]
+        yield Quote(f"| {row} |" + " {} ms | without compactions: {} ms |", *times)
+
+
+PAGES = {
+    "README.md": (headlines, bullmq_slowdown),
+    "docs/concepts/when-to-use.md": (bullmq_slowdown,),
+    "docs/performance.md": (
+        bullmq_slowdown,
+        requests,
+        shared_connections,
+        job_queues,
+        failover,
+        growth,
+        sharding,
+        tls,
+        dict_writes,
+        large_dict,
+        local_reads,
+        files_and_coordination,
+        heavy_load,
+    ),
+}
+
+
+def quotes(page):
+    return [quote for section in PAGES[page] for quote in section()]
+
+
+def updated(page):
+    """Return the text of `page` with the figures of the published run."""
+    text = (ROOT / page).read_text(encoding="utf-8")
+    for quote in quotes(page):
+        text = quote.update(text)
+    return text
+
+
+if __name__ == "__main__":
+    for name in PAGES:
+        (ROOT / name).write_text(updated(name), encoding="utf-8")
