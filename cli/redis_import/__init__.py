@@ -5,6 +5,7 @@
     command         the options, and the checks before the copy
     connection      connects to the source
     source          the server that is read
+    free_memory     how much the source can buffer
     page_sizes      keeps the source's replies small
     denials         what is skipped because the source denies a command
     server_info     what a server says about itself

@@ -26,11 +26,11 @@ class SourceConnection(DirectConnection):
             user = () if settings.username == "default" else (settings.username,)  # Redis 5 has no users
             self.call("AUTH", *user, settings.password.encode(errors="surrogateescape"))
 
-    def each(self, command: bytes, keys: Sequence[bytes]) -> list[Any]:
-        """Return the reply to `command` for each key. This encodes several times as fast as `pipeline`."""
-        request = b"*2\r\n$%d\r\n%b\r\n" % (len(command), command) + b"$%d\r\n%b\r\n"
-        data = b"".join([request % (len(key), key) for key in keys])
-        return self._perform(Exchange(data, len(keys), self._timeout_s, math.inf)) if keys else []
+    def each(self, commands: Sequence[bytes], keys: Sequence[bytes]) -> list[Any]:
+        """Return the replies to each command for all keys. This encodes several times as fast as `pipeline`."""
+        formats = [b"*2\r\n$%d\r\n%b\r\n" % (len(command), command) + b"$%d\r\n%b\r\n" for command in commands]
+        requests = [request % (len(key), key) for request in formats for key in keys]
+        return self._perform(Exchange(b"".join(requests), len(requests), self._timeout_s, math.inf)) if keys else []
 
     def send(self, *request: bytes) -> None:
         """Send a request, and leave its reply to `receive`."""

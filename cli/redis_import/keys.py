@@ -17,9 +17,6 @@ from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, PAGE_ELEMENTS
 from raftkv_cli.redis_import.source import Reader, Request, Source
 from raftkv_cli.redis_import.streams import stream_requests
 
-_BATCH_BYTES: Final = 3 * PAGE_BYTES // 4
-"""The source buffers all replies of a batch, and its allocator rounds each up by as much as a quarter."""
-
 
 class Collection(NamedTuple):
     """How one type is measured, and copied in pages."""
@@ -83,12 +80,14 @@ class KeyPage:
 
     def batches(self) -> Iterator[list[WholeKey]]:
         """Yield the small keys, in batches of one type that each fit one write."""
+        # The source buffers all replies of a batch, and its allocator rounds each up by as much as a quarter.
+        max_bytes = min(PAGE_BYTES, 3 * self._source.free_bytes // 4)
         for kind, names in self._by_type().items():
             batch: list[bytes] = []
             batch_bytes = 0
             for name, size in self._string_sizes(names) if kind == b"string" else self._small_sizes(kind, names):
                 key_bytes = len(name) + size
-                if batch and batch_bytes + key_bytes > _BATCH_BYTES:
+                if batch and batch_bytes + key_bytes > max_bytes:
                     yield self._read(kind, batch)
                     batch, batch_bytes = [], 0
                 batch.append(name)
@@ -139,9 +138,9 @@ class KeyPage:
                 self.large[name] = kind
 
     def _read(self, kind: bytes, names: list[bytes]) -> list[WholeKey]:
-        values = self._source.each(b"GET" if kind == b"string" else b"DUMP", names)
+        values, expiry_times = self._source.values(b"GET" if kind == b"string" else b"DUMP", names)
         found = []
-        for name, value, expires_at_ms in zip(names, values, self._source.expiry_times(names), strict=True):
+        for name, value, expires_at_ms in zip(names, values, expiry_times, strict=True):
             if not isinstance(expires_at_ms, int):
                 self.failed[name] = str(expires_at_ms)
             elif value is None or expires_at_ms == -2:

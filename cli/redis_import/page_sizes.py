@@ -1,8 +1,7 @@
-"""Chooses how many elements to request, so that the source buffers at most `PAGE_BYTES` and one element.
+"""Chooses how many elements to request, so that a reply has about `PAGE_BYTES` and fits in the source's free memory.
 
 A reply counts towards the source's `maxmemory`, so a large one can make it evict keys. Redis limits a page only by its
-number of elements, and does not report their sizes. The sizes are therefore estimated, and a page aims well below the
-limit. It can still exceed that where large elements lie together in a long list or stream of small ones.
+number of elements, and does not report their sizes. They are estimated from MEMORY USAGE and the earlier pages.
 """
 
 from __future__ import annotations
@@ -12,13 +11,9 @@ from typing import Final
 
 PAGE_BYTES: Final = 1 << 20
 PAGE_ELEMENTS: Final = 1000
-SOURCE_PAGE_BYTES: Final = PAGE_BYTES // 4
 _FRAMING_BYTES: Final = 8
-_CAUTIOUS_PAGES: Final = 2000
-"""A list or stream with larger elements ahead is read in about this many pages, which limits the round trips."""
-_CAUTIOUS_PAGES_WITH_ROOM: Final = 150
-_MIN_COUNT_WITH_ROOM: Final = 16
-"""Pages are larger if the source has room. A slow read delays the cutover, and gives a list more time to change."""
+_MIN_CAUTIOUS_PAGES: Final = 150
+_MAX_CAUTIOUS_PAGES: Final = 2000
 
 
 def reply_bytes(items: Sequence[bytes]) -> int:
@@ -27,12 +22,14 @@ def reply_bytes(items: Sequence[bytes]) -> int:
 
 
 class PageSize:
-    """The number of elements to request next, adjusted so that a page has about `target_bytes`."""
+    """The `count` of elements to request next, of `length` that take `total_bytes`. What is not known is 0."""
 
-    def __init__(self, target_bytes: int = PAGE_BYTES, *, mean_element_bytes: int = 0) -> None:
-        self.count = 1
-        self._target_bytes = target_bytes
-        self._max_count = min(PAGE_ELEMENTS, target_bytes // (mean_element_bytes + 1))
+    def __init__(self, free_bytes: int | None = None, length: int = 0, total_bytes: int = 0) -> None:
+        self._target_bytes = min(PAGE_BYTES, free_bytes // 4) if free_bytes else PAGE_BYTES
+        self._max_count = PAGE_ELEMENTS
+        if length > 0 and total_bytes > 0:
+            self._max_count = self._target_bytes // (total_bytes // length + _FRAMING_BYTES)
+        self.count = max(1, min(self._max_count, (free_bytes or 0) // PAGE_BYTES))
 
     def adjust(self, page_bytes: int) -> None:
         """Take into account that the latest `count` elements had `page_bytes`."""
@@ -41,30 +38,27 @@ class PageSize:
 
 
 class OrderedPageSize(PageSize):
-    """For `length` elements of a list or stream that take `total_bytes`.
+    """For a list or stream. Unlike in a scan, the large elements may all come together.
 
-    A scan returns elements in random order, so one page predicts the next. Here the large ones may come together.
-    `has_room` means that the source could buffer all of them without evicting a key.
+    Pages stay small while the bytes that the elements so far do not explain could fill the free memory. A list then
+    takes the minimum of pages for each 2 MiB. A stream's size also counts pending and deleted entries, so it adds none.
     """
 
-    def __init__(self, length: int, total_bytes: int, *, has_room: bool) -> None:
-        super().__init__(SOURCE_PAGE_BYTES)
-        if has_room:
-            self._cautious_count = max(length // _CAUTIOUS_PAGES_WITH_ROOM, _MIN_COUNT_WITH_ROOM)
-        else:
-            self._cautious_count = max(length // _CAUTIOUS_PAGES, 1)
-        self._unread = length
-        self._unread_bytes = total_bytes
+    def __init__(self, free_bytes: int, length: int, total_bytes: int, *, is_stream: bool) -> None:
+        super().__init__(free_bytes, length, total_bytes)
+        self._free_bytes, self._length, self._total_bytes = free_bytes, length, total_bytes
+        self._read = self._read_bytes = 0
+        pages = _MIN_CAUTIOUS_PAGES * (1 if is_stream else max(total_bytes / (2 * PAGE_BYTES), 1))
+        self._cautious_count = int(length / min(pages, _MAX_CAUTIOUS_PAGES)) + 1
+        if total_bytes > free_bytes // 2:
+            self._max_count = min(self._max_count, max(self._cautious_count, PAGE_ELEMENTS))
 
     def adjust(self, page_bytes: int) -> None:
-        """Also take into account the size of the elements that are still unread."""
-        self._unread -= self.count
-        self._unread_bytes -= page_bytes
-        predicted_bytes = self._unread * page_bytes // self.count
+        """Also take into account the elements that are still unread."""
+        self._read += self.count
+        self._read_bytes += page_bytes
         super().adjust(page_bytes)
-        if self._unread <= 0 or self._unread_bytes <= PAGE_BYTES:
-            return
-        limit = self._unread * SOURCE_PAGE_BYTES // self._unread_bytes
-        if self._unread_bytes > 1.5 * predicted_bytes + SOURCE_PAGE_BYTES:  # more than the allocator's overhead
-            limit = min(limit, self._cautious_count)
-        self.count = max(1, min(self.count, limit))
+        predicted_bytes = (self._length - self._read) * self._read_bytes / self._read
+        unexplained_bytes = self._total_bytes - self._read_bytes - 1.5 * predicted_bytes  # the allocator adds less
+        if unexplained_bytes > self._free_bytes // 4:
+            self.count = min(self.count, self._cautious_count)

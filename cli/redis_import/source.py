@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Protocol
 from urllib.parse import parse_qs
@@ -18,7 +19,8 @@ from raftkv.errors import InvalidSettings, ReplyError
 from raftkv_cli.data.libraries import sources_by_name
 from raftkv_cli.redis_import.connection import SourceConnection
 from raftkv_cli.redis_import.denials import Denials
-from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, SOURCE_PAGE_BYTES, OrderedPageSize, PageSize, reply_bytes
+from raftkv_cli.redis_import.free_memory import LIMIT_REQUESTS, free_bytes
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, OrderedPageSize, PageSize, reply_bytes
 
 Request = tuple[Argument, ...]
 
@@ -80,6 +82,9 @@ class Source:
         self._connection = connection
         self.has_expire_time = False
         self.denials = Denials()
+        self.free_bytes = PAGE_BYTES
+        """What the source could buffer when it was last asked."""
+        self._client_limits = b""
 
     def log_in(self) -> None:
         """Log in, and check that keys can be listed.
@@ -89,7 +94,9 @@ class Source:
         """
         self._connection.log_in()
         self.call("SCAN", 0, "COUNT", 1)
-        self.has_expire_time = self.optional("PEXPIRETIME", "") is not None
+        expire_time, *limits = self.pipeline([("PEXPIRETIME", ""), *LIMIT_REQUESTS])
+        self.has_expire_time = isinstance(expire_time, int)
+        self._client_limits = b" ".join(word for reply in limits if isinstance(reply, list) for word in reply)
 
     def call(self, *request: Argument) -> Any:
         """Return the reply to one request. An error reply is raised."""
@@ -110,35 +117,30 @@ class Source:
 
     def each(self, command: bytes, keys: Sequence[bytes]) -> list[Any]:
         """Return the reply to `command` for each key, with errors as values."""
-        replies = self._connection.each(command, keys)
-        if replies and isinstance(replies[0], ReplyError):
-            self.denials.add(command, replies[0], is_redis_7=self.has_expire_time)
-        return replies
+        return self._each([command], keys)[0]
+
+    def _each(self, commands: Sequence[bytes], keys: Sequence[bytes]) -> list[list[Any]]:
+        """Like `each`, for several commands in one round trip."""
+        replies = iter(self._connection.each(commands, keys))
+        by_command = [[*islice(replies, len(keys))] for _ in commands]
+        for command, found in zip(commands, by_command, strict=True):
+            if found and isinstance(found[0], ReplyError):
+                self.denials.add(command, found[0], is_redis_7=self.has_expire_time)
+        return by_command
 
     def measure(self, key: bytes, length_command: str) -> tuple[int, int]:
-        """Return the length of a collection, and about how many bytes it takes. What is not known is 0."""
-        length, size = self.pipeline([(length_command, key), ("MEMORY", "USAGE", key, "SAMPLES", _MEMORY_SAMPLES)])
+        """Return the length of a collection and about its bytes, or 0 for what is not known. Update `free_bytes`."""
+        usage = ("MEMORY", "USAGE", key, "SAMPLES", _MEMORY_SAMPLES)
+        length, size, info = self.pipeline([(length_command, key), usage, ("INFO", "memory")])
+        self.free_bytes = free_bytes(info, self._client_limits)
         return length if isinstance(length, int) else 0, size if isinstance(size, int) else 0
 
     def page_size(self, key: bytes, length_command: str) -> PageSize:
         """Return the page size for reading all of the collection `key`."""
         length, size = self.measure(key, length_command)
         if length_command in ("LLEN", "XLEN"):
-            return self.ordered_page_size(length, size)
-        return PageSize(SOURCE_PAGE_BYTES, mean_element_bytes=size // max(length, 1))
-
-    def ordered_page_size(self, length: int, size: int) -> PageSize:
-        """Return the page size for `length` elements of a list or stream that take `size` bytes."""
-        return OrderedPageSize(length, size, has_room=size > PAGE_BYTES and self._has_room(size))
-
-    def _has_room(self, reply_size: int) -> bool:
-        """Return whether a reply is known to fit well within `maxmemory`."""
-        info = self.optional("INFO", "memory") or b""
-        limit = re.search(rb"(?m)^maxmemory:(\d{1,20})", info)
-        used = re.search(rb"(?m)^used_memory:(\d{1,20})", info)
-        if limit is None or used is None:
-            return False
-        return int(limit[1]) == 0 or int(used[1]) + 2 * reply_size < int(limit[1])
+            return OrderedPageSize(self.free_bytes, length, size, is_stream=length_command == "XLEN")
+        return PageSize(self.free_bytes, length, size)
 
     def libraries(self, listing: Sequence[Any]) -> dict[bytes, bytes]:
         """Return the code of the libraries in a reply to FUNCTION LIST, by name. Each takes a reply of its own."""
@@ -162,7 +164,8 @@ class Source:
 
     def key_pages(self) -> Iterator[list[bytes]]:
         """Yield the keys of the selected database, a page at a time."""
-        cursor, size = b"0", PageSize(SOURCE_PAGE_BYTES)
+        self.free_bytes = free_bytes(self.optional("INFO", "memory"), self._client_limits)
+        cursor, size = b"0", PageSize(self.free_bytes)
         previous: set[bytes] = set()
         while True:
             cursor, keys = self.call("SCAN", cursor, "COUNT", size.count)
@@ -172,6 +175,13 @@ class Source:
             previous = set(keys) or previous
             if cursor == b"0":
                 return
+
+    def values(self, command: bytes, keys: Sequence[bytes]) -> tuple[list[Any], list[int | ReplyError]]:
+        """Return the results of `each` and `expiry_times`."""
+        if not self.has_expire_time:  # a TTL that waited for the values would be late
+            return self.each(command, keys), self.expiry_times(keys)
+        values, expiry_times = self._each([command, b"PEXPIRETIME"], keys)
+        return values, expiry_times
 
     def expiry_times(self, keys: Sequence[bytes]) -> list[int | ReplyError]:
         """Return when each key expires, in Unix ms; -1 if it has no TTL, and -2 if it does not exist."""

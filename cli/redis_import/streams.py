@@ -8,7 +8,7 @@ from typing import Any, Final
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
 from raftkv_cli.data.records import Element
 from raftkv_cli.data.stream_steps import Step, claim, empty_stream, with_placeholders
-from raftkv_cli.redis_import.page_sizes import SOURCE_PAGE_BYTES, PageSize, reply_bytes
+from raftkv_cli.redis_import.page_sizes import PAGE_BYTES, PageSize, reply_bytes
 from raftkv_cli.redis_import.source import Reader, Request, now_ms
 
 _MAX_ID_PART: Final = (1 << 64) - 1
@@ -81,7 +81,7 @@ def _claims(source: Reader, key: bytes, target: bytes, group: bytes, last: bytes
 def pending_of(source: Reader, key: bytes, group: bytes, last: bytes) -> Iterator[tuple[bytes, bytes, Delivered]]:
     """Yield the ID, the consumer and the delivery of each pending entry of `group`, up to the ID `last`."""
     start: bytes | None = b"-"
-    size = PageSize(SOURCE_PAGE_BYTES)
+    size = PageSize(free_bytes=PAGE_BYTES)
     size.count = _FIRST_PENDING_ENTRIES
     while start and (page := source.call("XPENDING", key, group, start, last, size.count)):
         size.adjust(reply_bytes([entry[1] for entry in page]))

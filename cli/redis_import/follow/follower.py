@@ -43,6 +43,10 @@ class FeedGap(Exception):
     """Keys have changed whose names are not known. A new `Follower` must make a full pass."""
 
 
+class UnannouncedChange(FeedGap):
+    """The source may have run a command such as FLUSHDB. That is no failure, and ends when its programs stop."""
+
+
 class Follower:
     """Copies `source` through `clients`, one for each database. Every method may raise `FeedGap`."""
 
@@ -144,9 +148,9 @@ class Follower:
 
     def _check_announced(self, before: ServerInfo, now: ServerInfo) -> None:
         if int(now["total_commands_processed"] or 0) < int(before["total_commands_processed"] or 0):
-            raise FeedGap("the source's statistics were reset")
+            raise UnannouncedChange("the source's statistics were reset")
         if commands := now.called_since(before, _UNANNOUNCED):
-            raise FeedGap(f"the source ran {', '.join(commands)}")
+            raise UnannouncedChange(f"the source ran {', '.join(commands)}")
 
     def _finish(self) -> Summary:
         print_notes(self._watch.cutover_notes(self._source.keys, self._source.info()))

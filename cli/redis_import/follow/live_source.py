@@ -36,8 +36,8 @@ class _Connection(SourceConnection):
     def pipeline(self, commands: Sequence[Sequence[Argument]]) -> list[Any]:
         return _unless_busy(super().pipeline(commands))
 
-    def each(self, command: bytes, keys: Sequence[bytes]) -> list[Any]:
-        return _unless_busy(super().each(command, keys))
+    def each(self, commands: Sequence[bytes], keys: Sequence[bytes]) -> list[Any]:
+        return _unless_busy(super().each(commands, keys))
 
 
 def _unless_busy(replies: list[Any]) -> list[Any]:

@@ -21,7 +21,7 @@ from raftkv_cli.redis_import.follow.advice import continue_or_start_again
 from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.follow.console import Console
 from raftkv_cli.redis_import.follow.early_writes import WriteCounters
-from raftkv_cli.redis_import.follow.follower import FeedGap, Follower, has_keys
+from raftkv_cli.redis_import.follow.follower import FeedGap, Follower, UnannouncedChange, has_keys
 from raftkv_cli.redis_import.follow.library_mirror import libraries_of
 from raftkv_cli.redis_import.follow.live_source import open_live_source
 from raftkv_cli.redis_import.follow.source_watch import SourceWatch
@@ -100,7 +100,10 @@ def _follow(
                     is_verified = True
                 return follower.follow()
         except FeedGap as gap:
-            retries.check(follower, str(gap))
+            if isinstance(gap, UnannouncedChange):
+                retries = _Retries(timeout_s)
+            else:
+                retries.check(follower, str(gap))
             console.say(f"{gap}; comparing all keys again")
         except Unreachable as error:
             retries.check(follower, f"{error}; {_BUFFER_LIMITS}" if follower else str(error))

@@ -81,6 +81,21 @@ def test_full_passes_that_keep_failing_end_with_their_cause(sides, monkeypatch, 
     assert "the cause" in output.partition("Error:")[2]
 
 
+def test_flushes_during_every_full_pass_do_not_end_the_import(sides, monkeypatch):
+    retries, copy_all = run._Retries, follower.Follower.copy_all
+    flushes = ["FLUSHDB"] * (run.MAX_FAILED_PASSES + 1)
+
+    def flushing(self):
+        if flushes:
+            sides.change(flushes.pop(), "SET k v")
+        copy_all(self)
+
+    monkeypatch.setattr(run, "_Retries", lambda timeout_s: retries(0))
+    monkeypatch.setattr(follower.Follower, "copy_all", flushing)
+    assert_finishes(sides)
+    assert not flushes
+
+
 def test_an_importer_that_keeps_losing_its_lease_stops(sides, monkeypatch):
     monkeypatch.setattr(claim, "_MAX_LOST_LEASES", 2)
     with sides.following():

@@ -1,16 +1,20 @@
 """An import keeps the source's replies small, and reads only the new entries of a stream."""
 
 import os
+from contextlib import contextmanager
 
 import pytest
 
 from raftkv.client.pool import Connection
 from raftkv_cli.redis_import import keys
+from raftkv_cli.redis_import.collections import elements_of
 from raftkv_cli.redis_import.connection import SourceConnection
 from raftkv_cli.redis_import.follow.moving_lists import aligned_pages
+from raftkv_cli.redis_import.free_memory import free_bytes
 from raftkv_cli.redis_import.page_sizes import PAGE_BYTES
 from raftkv_cli.redis_import.server_info import ServerInfo
 from raftkv_cli.redis_import.source import Source, parse_source_url
+from raftkv_cli.redis_import.streams import entries_of
 from tests.e2e.redis_data import running_redis
 from tests.waiting import DEADLINE_SECONDS
 
@@ -45,7 +49,7 @@ def add_entries(sides, key, values):
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("kind", ADD)
 def test_no_round_trip_takes_more_than_a_page_and_one_element(sides, monkeypatch, kind):
-    """The large elements lie together between small ones."""
+    """The large elements lie together between small ones, and the source has one page free."""
     small = [8] * (0 if kind in ("strings", "small lists", "names") else 600)
     sizes, exchange = [], Connection._exchange
 
@@ -57,7 +61,10 @@ def test_no_round_trip_takes_more_than_a_page_and_one_element(sides, monkeypatch
 
     def add():
         lengths = [*small, *[ELEMENT_BYTES] * 40, *small]
+        sides.source.call("CONFIG", "SET", "maxmemory", 0)
         sides.source.pipeline([ADD[kind](number, os.urandom(length)) for number, length in enumerate(lengths)])
+        used = ServerInfo(sides.source.call("INFO", "memory")).number("used_memory")
+        sides.source.call("CONFIG", "SET", "maxmemory", used + PAGE_BYTES)
 
     add()
     with monkeypatch.context() as patch:
@@ -74,6 +81,7 @@ def test_a_queue_that_shifts_between_pages_is_read_without_gaps(tmp_path, shift)
     with running_redis(tmp_path) as server:
         jobs = [b"%d" % number for number in range(5000)]
         server.call("RPUSH", "jobs", *jobs)
+        server.call("ACL", "SETUSER", "default", "-info")  # or one page would have all jobs
         settings, _ = parse_source_url(server.address, None, None, [None] * 3)
         read = []
         with SourceConnection(settings, DEADLINE_SECONDS) as connection:
@@ -115,6 +123,68 @@ def test_a_long_queue_whose_jobs_have_grown_takes_few_round_trips(tmp_path):
 def test_very_large_jobs_are_read_singly_unless_the_source_is_known_to_have_room(tmp_path, maxmemory, rule):
     pages = read_queue(tmp_path, [*[100] * 600, *[300_000] * 16], maxmemory, rule)
     assert max(map(size_of, pages)) <= PAGE_BYTES
+
+
+SHAPES = {
+    "mixed": [*[200] * 49, 20_000] * 66,
+    "grown": [*[100] * 5000, *[1500] * 1000],
+    "small": [40] * 50_000,
+}
+
+
+@pytest.mark.sample(5)
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("kind", ["list", "hash", "set", "zset", "stream"])
+def test_a_key_of_2_mb_takes_few_pages_that_fit_in_the_free_memory(tmp_path, kind, shape):
+    """All entries of the stream are pending, which MEMORY USAGE counts too."""
+    with running_redis(tmp_path) as server:
+        server.pipeline([ADD[kind](number, os.urandom(size)) for number, size in enumerate(SHAPES[shape])])
+        if kind == "stream":
+            server.call("XGROUP", "CREATE", "k", "g", 0)
+            server.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">")
+        used = ServerInfo(server.call("INFO", "memory")).number("used_memory")
+        for maxmemory, max_pages in ((0, 40), (used + PAGE_BYTES, 200)):
+            server.call("CONFIG", "SET", "maxmemory", maxmemory)
+            with measured_source(server) as (source, sizes):
+                elements = entries_of(source, b"k") if kind == "stream" else elements_of(source, b"k", kind)
+                assert len(set(elements)) == len(SHAPES[shape])
+            assert len(sizes) < max_pages
+        assert max(sizes) < 0.75 * PAGE_BYTES
+
+
+@contextmanager
+def measured_source(server):
+    """Yield a source, and a list that gets the bytes of each page of a collection."""
+    settings, _ = parse_source_url(server.address, None, None, [None] * 3)
+    sizes = []
+
+    class Measured(Source):
+        def call(self, *request):
+            reply = super().call(*request)
+            sizes.append(size_of(reply))
+            return reply
+
+    with SourceConnection(settings, DEADLINE_SECONDS) as connection:
+        yield Measured(connection), sizes
+
+
+def test_a_small_database_takes_one_page(tmp_path):
+    with running_redis(tmp_path) as server, measured_source(server) as (source, _):
+        server.pipeline([("SET", number, "v") for number in range(500)])
+        assert [len(page) for page in source.key_pages()] == [500]
+
+
+@pytest.mark.parametrize(
+    ("used", "limits", "free"),
+    [
+        (60_000_000, b"normal 0 0 0 slave 5 5 5 maxmemory-clients 0", 40_000_000),
+        (60_000_000, b"normal 3000000 0 0", 3_000_000),
+        (60_000_000, b"maxmemory-clients 5%", 5_000_000),
+        (100_000_000, b"", PAGE_BYTES),
+    ],
+)
+def test_the_lowest_limit_decides_what_is_free(used, limits, free):
+    assert free_bytes(b"used_memory:%d\r\nmaxmemory:100000000\r\n" % used, limits) == free
 
 
 def test_appending_and_trimming_do_not_read_the_old_entries(sides):
