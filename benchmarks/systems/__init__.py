@@ -1,5 +1,6 @@
 """The measured systems. Each module starts a system's servers, finds the leader and selects a load generator.
 
+s3_server                        an S3 server in memory, as a destination of backups
 servers                          base classes that manage the server processes
 raftkv, etcd, redis, zookeeper   the real systems
 delayed                          raftkv with a delay between the nodes

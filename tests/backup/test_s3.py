@@ -71,6 +71,6 @@ def test_a_missing_bucket_is_reported(s3):
 
 def test_a_bucket_may_have_a_tenant(s3, large, monkeypatch):
     """botocore by itself refuses the name."""
-    monkeypatch.setattr("tests.backup.s3_server.BUCKET", "tenant:backups")
+    monkeypatch.setattr("raftkv_bench.systems.s3_server.BUCKET", "tenant:backups")
     Backup(backed_up("s3://tenant:backups/monday", large)).verify()
     assert sorted(s3.objects) == ["monday/data.bin", "monday/manifest.json"]
