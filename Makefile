@@ -137,7 +137,7 @@ demo: $(INSTALLED)
 	$(BIN)/raftkv demo
 
 test: install $(COMPILED)
-	$(PYTEST) -n $(TESTERS) -m "not long" --ignore tests/test_conventions.py $(PYTEST_ARGS)
+	$(PYTEST) -p tests.by_folder -n $(TESTERS) -m "not long" --ignore tests/test_conventions.py $(PYTEST_ARGS)
 
 test-slow: install $(COMPILED)
 	$(PYTEST) -n $(TESTERS) -m "long and not exhaustive" $(PYTEST_ARGS)
