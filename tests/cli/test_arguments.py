@@ -110,7 +110,7 @@ def test_a_port_is_not_the_source_of_an_import():
     ],
 )
 def test_the_shell_takes_no_option_for_a_key(typed, sent):
-    """`shell DEL order --db 3` used to delete three keys from database 0."""
+    """`shell DEL order --db 3` must not delete the keys `--db` and `3`, or anything in database 0."""
     asked = []
     with answering(lambda request: asked.append(b" ".join(request).decode()) or b":1\r\n") as node:
         result = run("shell", "--server", node.address, *typed.split())

@@ -101,7 +101,7 @@ def test_doctor_fails_for_errors_and_names_the_next_step():
 
 
 def test_a_member_that_lost_its_data_is_listed_as_such():
-    """It used to look like any voter with lag 0."""
+    """It must not look like a healthy voter with lag 0."""
     row = json.loads(run(cluster(LOST), "member", "list", "--json").stdout)[1]
     assert (row["state"], row["counts"], row["lag"]) == ("not_admitted", False, None)
 

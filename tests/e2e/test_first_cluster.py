@@ -79,7 +79,7 @@ def test_the_life_of_a_development_cluster(tmp_path, monkeypatch):
 
 
 def test_an_embedded_node_names_the_members_that_it_lacks(tmp_path):
-    """The error used to blame the program's own, healthy node."""
+    """The error must not blame the program's own, healthy node."""
     peers = {f"n{number}": f"127.0.0.1:{port}" for number, port in enumerate(Ports.free(2).peer, 1)}
     node = raftkv.Node(tmp_path, name="n1", client=None, peer=peers["n1"], cluster=peers)
     node.start(serving=False)

@@ -50,6 +50,6 @@ def renamed_chunks_are_not_held(patch):
 
 @plant("chunk-costs", by=Checks((test_chunked_strings.test_repeated_edits_hold_at_most_the_whole_string,)))
 def each_edit_holds_another_chunk(patch):
-    """Many edits of one string exceed a limit that they used to fit."""
+    """Many edits of one string exceed the limit on rewritten bytes, although the whole string fits it."""
     write_part = Budget.write_part
     patch.setattr(Budget, "write_part", lambda budget, key, size, length: write_part(budget, key, size, 1 << 60))

@@ -136,7 +136,7 @@ def test_the_checks_of_a_pipeline_are_spread_over_iterations():
 
 
 def test_a_negative_lease_is_an_ordinary_error_for_a_restricted_user():
-    """Looking up its owner used to fail."""
+    """The permission check looks up the lease's owner, which must work for any id."""
     harness = Loop("~k*").harness
     [reply] = settle(harness, "RAFTKV.LEASE.REVOKE -1")
     assert reply.code == "ERR"

@@ -146,7 +146,7 @@ def test_workers_agree_on_the_times_around_a_clock_change(tasks, expression, day
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_work_that_outlives_its_attempt_cannot_lose_a_task_or_a_write(tasks, fails):
-    """A coroutine that a task leaves behind gets an error, where it used to get a handle on a task that never ran."""
+    """A coroutine that a task leaves behind gets an error, not a handle on a task that will never run."""
     follow_up, left = tasks.task(resize), []
 
     @tasks.task

@@ -20,7 +20,7 @@ def commands(data):
 
 @pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
 def test_the_first_command_survives_any_encoding(save):
-    """A BOM used to spoil MULTI, so that the rest of a transaction ran without it."""
+    """A BOM must not spoil MULTI, or the rest of the transaction would run without it."""
     assert commands(save("MULTI\nSET a é\nEXEC\n")) == [[b"MULTI"], [b"SET", b"a", "é".encode()], [b"EXEC"]]
 
 
