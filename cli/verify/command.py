@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 import sys
+from collections.abc import Iterator
 
 import click
 
@@ -14,7 +15,17 @@ from raftkv.errors import InvalidSettings
 from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.faults.plan import PlanSubset
 from raftkv.sim.modelcheck.explore import STARTS, Bounds, Exploration, Explorer
-from raftkv.sim.report import SUITE_FAULTS, SUITE_POINTS, SUITE_SEEDS, explain, report, text
+from raftkv.sim.report import (
+    SUITE_FAULTS,
+    SUITE_POINTS,
+    SUITE_SEEDS,
+    FailureReport,
+    Report,
+    explain,
+    progress,
+    report,
+    text,
+)
 from raftkv.sim.runner import FailedSeed, Result, run_seeds
 from raftkv.sim.sweeps.corruption import run_grid
 from raftkv.sim.sweeps.crash import Sweep, Sweeper
@@ -25,6 +36,9 @@ from raftkv_cli.config.value_types import Milliseconds
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.verify.machine_replicas import REPLICAS, load, replicas
 from raftkv_cli.verify.shards import shards
+
+_SEEDS_PER_NOTE = 25
+"""A suite prints its results so far after this many seeds, so that they survive even a kill."""
 
 _RENAMED_WORKLOADS = {"suspicion": "uncertain tail"}
 """The current name of each sweep workload that had a different one in release 0.1.0."""
@@ -114,8 +128,22 @@ def verify(
     subset = PlanSubset(keep, fault_ms)
     count = seeds or (SUITE_SEEDS if suite else 20)
     chosen = range(first, first + count) if seed is None else range(seed, seed + 1)
-    results = _run(chosen, jobs, subset, keep_going)
-    found = [explain(result, subset) for result in results if isinstance(result, FailedSeed)]
+    results: list[Result] = []
+    found: list[FailureReport] = []
+    try:
+        for result in _run(chosen, jobs, subset, keep_going):
+            if isinstance(result, FailedSeed):
+                if suite:  # at once, because the search for the smallest schedule takes long
+                    _note(f"seed {result.seed} broke {result.rule}: {result.what}")
+                found.append(explain(result, subset))
+            results.append(result)
+            if suite and len(results) % _SEEDS_PER_NOTE == 0:
+                _note(progress(report(results, found), len(chosen)))
+    except KeyboardInterrupt:
+        if suite and results:
+            _note(f"interrupted; run the rest with --first {first + len(results)} --seeds {count - len(results)}")
+            _print_report(report(results, found), as_json)
+        raise
     if trace:
         for one in found:
             _print_trace(one.seed, PlanSubset(tuple(firing.number for firing in one.schedule), one.storm_ms))
@@ -123,11 +151,7 @@ def verify(
             _print_trace(seed, subset)
     summary = report(results, found)
     short = summary.shortfalls() if suite and not found else []
-    if as_json:
-        print_json(summary)
-    else:
-        for line in text(summary):
-            click.echo(line)
+    _print_report(summary, as_json)
     if suite and not found:
         enough = (
             f"every kind of fault occurred at least {SUITE_FAULTS} times, and every failure point at least "
@@ -137,14 +161,26 @@ def verify(
     sys.exit(1 if found or short else 0)
 
 
-def _run(seeds: range, jobs: int, subset: PlanSubset, keep_going: bool) -> list[Result]:
+def _run(seeds: range, jobs: int, subset: PlanSubset, keep_going: bool) -> Iterator[Result]:
     """Run the seeds, showing a progress bar on a terminal."""
-    results: list[Result] = []
     with click.progressbar(length=len(seeds), label="seeds", file=sys.stderr, hidden=not sys.stderr.isatty()) as bar:
         for result in run_seeds(seeds, jobs, subset, keep_going):
-            results.append(result)
+            yield result
             bar.update(1)
-    return results
+
+
+def _note(line: str) -> None:
+    """Print an interim result to standard error, above the progress bar."""
+    erase = "\r\x1b[K" if sys.stderr.isatty() else ""
+    click.echo(erase + line, err=True)
+
+
+def _print_report(summary: Report, as_json: bool) -> None:
+    if as_json:
+        print_json(summary)
+    else:
+        for line in text(summary):
+            click.echo(line)
 
 
 def _print_trace(seed: int, subset: PlanSubset) -> None:

@@ -156,6 +156,15 @@ def report(results: Iterable[Result], found: list[FailureReport]) -> Report:
     )
 
 
+def progress(report: Report, seeds: int) -> str:
+    """Return one line on a suite of `seeds` seeds, given the `report` of those that have finished."""
+    return (
+        f"{report.runs} of {seeds} seeds ({report.first_seed} to {report.last_seed}): {len(report.found)} failed; "
+        f"{len(report.hazards) - len(report.uncovered)} of {len(report.hazards)} hazards covered; "
+        f"{len(report.shortfalls())} kinds of fault and failure points are still too rare"
+    )
+
+
 def text(report: Report) -> Iterator[str]:
     """Yield the lines of the human-readable report."""
     yield (

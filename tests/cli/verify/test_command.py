@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
 
+from raftkv.sim.runner import FailedSeed, run_one
 from raftkv_cli.main import main
+from raftkv_cli.verify import command as verify_command
 
 SHORT = ("--fault-ms", "200")
 
@@ -77,6 +80,25 @@ def test_a_suite_that_is_too_small_fails_and_says_what_fell_short() -> None:
     assert result.exit_code == 1
     assert "fault wipe: " in result.output
     assert "failure point rename of manifest: " in result.output
+
+
+@pytest.mark.long
+def test_an_interrupted_suite_keeps_its_results(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The interrupt comes while the second seed's failure is being shrunk."""
+
+    def results(seeds, jobs, subset, keep_going):
+        return [run_one(45, subset), FailedSeed(seed=46, rule="liveness", what="no leader")]
+
+    monkeypatch.setattr(verify_command, "run_seeds", results)
+    monkeypatch.setattr(verify_command, "explain", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(verify_command, "_SEEDS_PER_NOTE", 1)
+    result = run("--suite", "--first", "45", "--seeds", "10", "--json", *SHORT)
+    assert result.exit_code == 1
+    assert json.loads(result.stdout)["last_seed"] == 45
+    totals, failure, rest = result.stderr.splitlines()[:3]
+    assert totals.startswith("1 of 10 seeds (45 to 45): 0 failed; ")
+    assert failure == "seed 46 broke liveness: no leader"
+    assert rest.endswith("--first 46 --seeds 9")
 
 
 @pytest.mark.parametrize(
