@@ -6,17 +6,16 @@
     commands/      the commands that fit in one module each
     config/        settings from options, environment variables and files; the --server option
     shell/         `raftkv shell`
-    diagnosis/     `raftkv health` and `doctor`
     coordination/  `raftkv lock`, `elect` and `watch`
     fs/            `raftkv fs`
     history/       `raftkv history` and `rewind`
-    shards/        `raftkv shard`; finding all groups for other commands
+    shards/        `raftkv shard`, and --group
     data/          `raftkv export` and `import FILE`; reading keys of every type
     redis_import/  `raftkv import redis`
     verify/        `raftkv verify`: simulation, model checking and sweeps
     chaos/         `raftkv chaos`: fault injection into real processes
     devcluster/    local node processes, for `cluster`, `demo` and `chaos`
-    queries        administrative commands and status queries to the nodes
+    reporter       shows what the operations of `raftkv.admin` report
     arguments      the argument rules that all commands share
     short_help     --help, with rare options folded away
     output         tables and JSON

@@ -1,6 +1,6 @@
 """The command lines that our messages advise. They reach the same nodes as the running command, as the same user.
 
-`Hint` lists every advised command that contacts that cluster. A command line never includes a password.
+`raftkv.admin.reporter.Hint` lists them. A command line never includes a password.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterable
-from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 import click
 
+from raftkv.admin.reporter import SILENT, Hint
 from raftkv.text.terminal import CONTROLS
 
 _CONNECTION_KEY: Final = "raftkv.connection"
@@ -31,48 +31,6 @@ _TLS_FLAGS: Final = {
 """The flag for each option of a URL that names a file."""
 
 
-class Hint(Enum):
-    """The first words of a command, and the options that it takes over from the running command.
-
-    Build its line in the thread that runs the command, because click's context is local to that thread.
-    """
-
-    STATUS = "status", ()
-    DOCTOR = "doctor", ()
-    SHELL = "shell", ("db",)
-    HISTORY = "history", ("group", "db")
-    REWIND = "rewind", ()
-    RESUME_REWIND = "rewind --resume", ()
-    EXPORT = "export", ("db",)
-    IMPORT = "import", ("db",)
-    IMPORT_REDIS = "import redis", ("db",)
-    DELETE_REGISTRY_KEY = "del --registry", ()
-    REMOVE_DIRECTORY = "fs rm -r", ()
-    MEMBER_LIST = "member list", ("group",)
-    MEMBER_DEMOTE = "member demote", ("group",)
-    MEMBER_REMOVE = "member remove", ("group",)
-    MEMBER_REPLACE = "member replace", ("group",)
-    SHARD_ENABLE = "shard enable", ()
-    SHARD_DISABLE = "shard disable", ()
-    SHARD_LIST = "shard list", ()
-    SHARD_RESUME = "shard resume", ()
-    SHARD_RECREATE = "shard recreate", ()
-
-    def line(self, *arguments: str | Path, group: str | None = None, url_db: int | None = None) -> str:
-        """Return the command line. `url_db` selects the database of a command that has no --db."""
-        command, inherited = self.value
-        context = click.get_current_context(silent=True)
-        connection = context.meta.get(_CONNECTION_KEY) if context else None
-        options = {name: connection.given.get(name) for name in inherited} if connection else {}
-        if group is not None:
-            options["group"] = group
-        words: list[str | Path] = ["raftkv", *command.split(), *arguments]
-        for name, value in options.items():
-            if value is not None:
-                words += [f"--{name}", str(value)]
-        return f"{shell_line(words)} {connection_options(url_db)}" if connection else shell_line(words)
-
-
 _NODE_ADVICE: Final = {
     r"(?<=; run )raftkv shard resume": Hint.SHARD_RESUME,
     r"(?<=; run )raftkv shard enable(?= first)": Hint.SHARD_ENABLE,
@@ -84,9 +42,28 @@ _NODE_ADVICE: Final = {
 """The advice in nodes' error replies. It arrives as text, and released nodes cannot send anything else."""
 
 
-class _Connection(NamedTuple):
+class Connection(NamedTuple):
+    """How a command has connected.
+
+    Attributes:
+        given: Its parameters.
+        options: Returns its connection options, for its own database or another. It may ask a node.
+    """
+
     given: dict[str, object]
     options: Callable[[int | None], str]
+
+    def line(self, hint: Hint, *arguments: str | Path, group: str | None = None, url_db: int | None = None) -> str:
+        """Return the command line for `hint`. `url_db` selects the database of a command that has no --db."""
+        command, inherited = hint.value
+        options = {name: self.given.get(name) for name in inherited}
+        if group is not None:
+            options["group"] = group
+        words: list[str | Path] = ["raftkv", *command.split(), *arguments]
+        for name, value in options.items():
+            if value is not None:
+                words += [f"--{name}", str(value)]
+        return f"{shell_line(words)} {self.options(url_db)}"
 
 
 def shell_word(word: str | Path) -> str:
@@ -103,10 +80,16 @@ def shell_line(words: Iterable[str | Path]) -> str:
     return " ".join(map(shell_word, words))
 
 
-def remember_connection(options: Callable[[int | None], str]) -> None:
-    """Note how to get the running command's `connection_options`. That may ask a node, so it waits for a hint."""
-    context = click.get_current_context()
-    context.meta[_CONNECTION_KEY] = _Connection(context.params, options)
+def remember_connection(connection: Connection) -> None:
+    """Note how the running command has connected, for `complete_node_advice`."""
+    click.get_current_context().meta[_CONNECTION_KEY] = connection
+
+
+def running_hint(hint: Hint, *arguments: str | Path, url_db: int | None = None) -> str:
+    """Return the command line for `hint`, in code that has no reporter."""
+    context = click.get_current_context(silent=True)
+    connection: Connection | None = context.meta.get(_CONNECTION_KEY) if context else None
+    return connection.line(hint, *arguments, url_db=url_db) if connection else SILENT.hint(hint, *arguments)
 
 
 def remember_password_file(file: Path) -> None:
@@ -117,12 +100,6 @@ def remember_password_file(file: Path) -> None:
 def used_password_file() -> Path | None:
     """Return the file from which the running command has its password, if any."""
     return click.get_current_context().meta.get(_PASSWORD_FILE_KEY)
-
-
-def connection_options(db: int | None = None) -> str:
-    """Return the options with which the running command connects, or would connect to the database `db`."""
-    connection: _Connection = click.get_current_context().meta[_CONNECTION_KEY]
-    return connection.options(db)
 
 
 def options_for(server: str, user: str | None = None, password_file: Path | None = None) -> str:
@@ -152,7 +129,8 @@ def complete_node_advice(text: str) -> str:
     context = click.get_current_context(silent=True)
     if context is None or _CONNECTION_KEY not in context.meta:
         return text
+    connection: Connection = context.meta[_CONNECTION_KEY]
     for pattern, hint in _NODE_ADVICE.items():
         for found in reversed(list(re.finditer(pattern, text))):
-            text = f"{text[: found.start()]}`{hint.line(*found.groups())}`{text[found.end() :]}"
+            text = f"{text[: found.start()]}`{connection.line(hint, *found.groups())}`{text[found.end() :]}"
     return text

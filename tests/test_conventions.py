@@ -219,7 +219,7 @@ def test_only_the_disk_module_touches_files() -> None:
     """Within the package, one module calls the operating system for files, so that the simulator can stand in for it."""
     findings = []
     for source in sources("raftkv"):
-        if source.path in FILES_ALLOWED:
+        if source.path in FILES_ALLOWED or source.part == "admin":  # that handles users' files, and no node runs it
             continue
         for node, module, name in imports(source):
             if module in FILE_MODULES and not (module == "os" and (name is None or name in OS_WITHOUT_FILES)):

@@ -26,13 +26,13 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec import Struct
 
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
 from raftkv.errors import ReplyError, StorageError
 from raftkv.testing.fault_proxy import Impairment, Links, Pair
 from raftkv_cli.chaos.checker import InjectedCorruption
 from raftkv_cli.chaos.disk_full import SmallDisk
 from raftkv_cli.chaos.nodes import Members
-from raftkv_cli.queries import ask
 
 POLL_SECONDS = 0.05
 HEAL_SECONDS = 60.0
@@ -268,7 +268,7 @@ class Nemesis:
             return None
         to = rng.choice([[], *([name] for name in self._members.names if name != leader)])
         try:
-            ask(self._members.nodes.spec(leader).client, "RAFTKV.TRANSFER", *to, timeout_s=1.0)
+            Admin(self._members.nodes.spec(leader).client).ask("RAFTKV.TRANSFER", *to, timeout_s=1.0)
         except (
             ReplyError,
             Unreachable,

@@ -16,13 +16,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidSettings, ReplyError, StorageError
 from raftkv_cli.chaos.corruption import Flip, can_corrupt, corrupt, has_uncertain_tail
 from raftkv_cli.chaos.fsync_fault import FailingFsync
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes
-from raftkv_cli.queries import cluster_status
 
 STATUS_SECONDS = 0.5
 """How long to wait for a node's status before asking another node."""
@@ -209,7 +209,7 @@ class Members:
     def status(self, name: str, timeout_s: float = STATUS_SECONDS) -> ClusterStatus | None:
         """Return the status from the current process of `name`, or None if it does not answer."""
         try:
-            status = cluster_status(self.nodes.spec(name).client, timeout_s=timeout_s)
+            status = Admin(self.nodes.spec(name).client).status(timeout_s=timeout_s)
         except (Unreachable, ReplyError):
             return None
         return status if status.node(name).pid == self.nodes.running[name].pid else None

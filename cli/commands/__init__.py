@@ -10,9 +10,9 @@
     about         `help` and `version`
     cluster       `cluster start`, `stop`, `ps` and `restart`: a local development cluster
     status        `status`
+    diagnosis     `health` and `doctor`
     leader        `leader transfer`
     member        `member`: list and change the members
-    member_plan   the preview of a membership change, for `member`
     autopilot     `autopilot status`, `pause` and `resume`
     backup        `backup create`, `verify` and `restore`
     users         `users reset`: reset the default user offline

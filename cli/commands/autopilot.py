@@ -8,14 +8,15 @@ from datetime import timedelta
 import click
 from msgspec import Struct
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding.choice import group_leader_status
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, Done, Step
 from raftkv.errors import ReplyError, Unavailable
-from raftkv_cli.commands.member import apply_change
-from raftkv_cli.config.server_option import at_node, server_option
+from raftkv_cli.commands.member import run_change
+from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json, print_table
-from raftkv_cli.queries import cluster_status
-from raftkv_cli.shards.option import group_leader_status, one_group_option
+from raftkv_cli.shards.option import one_group_option
 
 
 class Report(Struct, frozen=True):
@@ -44,13 +45,13 @@ def autopilot() -> None:
 @server_option
 @one_group_option
 @json_option
-def status(server: str, group: str | None, as_json: bool) -> None:
+def status(admin: Admin, group: str | None, as_json: bool) -> None:
     """Show the autopilot's planned actions and its last action.
 
     DUE IN is the time until the action is taken if nothing changes. A dash means that the action is blocked, and REASON
     says why. No action is taken while the autopilot is paused.
     """
-    report = _report(group_leader_status(server, group), server)
+    report = _report(group_leader_status(admin, group), admin)
     if as_json:
         print_json(report)
         return
@@ -70,27 +71,27 @@ def status(server: str, group: str | None, as_json: bool) -> None:
 @autopilot.command()
 @server_option
 @one_group_option
-def pause(server: str, group: str | None) -> None:
+def pause(admin: Admin, group: str | None) -> None:
     """Pause the autopilot on all nodes until it is resumed."""
-    _switch(server, group, "off")
+    _switch(admin, group, "off")
 
 
 @autopilot.command()
 @server_option
 @one_group_option
-def resume(server: str, group: str | None) -> None:
+def resume(admin: Admin, group: str | None) -> None:
     """Resume the autopilot."""
-    _switch(server, group, "on")
+    _switch(admin, group, "on")
 
 
-def _report(seen: ClusterStatus, server: str) -> Report:
+def _report(seen: ClusterStatus, admin: Admin) -> Report:
     """Build the report from `seen`, the leader's status, and from the last actions of all reachable nodes."""
     if seen.autopilot is None or seen.leader is None:
         raise Unavailable("the leader runs a release that has no autopilot")
     done = []
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:
-            status_of_node = cluster_status(at_node(server, address), timeout_s=2.0)
+            status_of_node = admin.at(address).status(timeout_s=2.0)
         except (Unreachable, ReplyError):
             continue
         if status_of_node.autopilot is not None and status_of_node.autopilot.last is not None:
@@ -99,8 +100,8 @@ def _report(seen: ClusterStatus, server: str) -> Report:
     return Report(seen.leader, seen.autopilot.paused, seen.autopilot.steps, last, last_by)
 
 
-def _switch(server: str, group: str | None, to: str) -> None:
-    apply_change(group_leader_status(server, group), [("autopilot", to)], server=server, quiet=True)
+def _switch(admin: Admin, group: str | None, to: str) -> None:
+    run_change(admin, group_leader_status(admin, group), [("autopilot", to)], quiet=True)
     click.echo("the autopilot is " + ("on" if to == "on" else "paused"))
 
 

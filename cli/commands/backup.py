@@ -11,6 +11,12 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.rewind.fetch import query
+from raftkv.admin.sharding.backups import back_up_groups, group_backups, is_part
+from raftkv.admin.sharding.choice import chosen_groups
+from raftkv.admin.sharding.copies import missing_group
+from raftkv.admin.sharding.groups import at_group, group_named
 from raftkv.backup.archive import Backup, check_unused, write_backup
 from raftkv.backup.download import download
 from raftkv.backup.encryption import check_passphrase
@@ -25,18 +31,14 @@ from raftkv.slots import HOME
 from raftkv.text.files import read_text
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import AddressType, NameType, Setting, warn_of_ignored
-from raftkv_cli.config.server_option import client_settings, in_resolution_order, server_option
+from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.hints import shell_line, shell_word
-from raftkv_cli.history.fetch import query
 from raftkv_cli.history.options import MomentType, moment_from, position_option
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
-from raftkv_cli.queries import open_connection
-from raftkv_cli.shards.backups import back_up_groups, group_backups, is_part, print_backups
-from raftkv_cli.shards.copies import missing_group
-from raftkv_cli.shards.groups import group_named
-from raftkv_cli.shards.option import chosen_groups, group_option
+from raftkv_cli.shards.backups import print_backups
+from raftkv_cli.shards.option import group_option
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -82,7 +84,7 @@ def create(
     allow_stale: bool,
     timeout: float,
     group: str | None,
-    server: str,
+    admin: Admin,
     as_json: bool,
 ) -> None:
     """Back up a running cluster to DEST.
@@ -97,18 +99,17 @@ def create(
     at = moment_from(at, before)
     moment = None if at is None else fixed(at)
     check_unused(location)
-    if (at or group is not None) and (groups := chosen_groups(server, group, has_position=isinstance(at, Place))):
-        server = group_named(groups, group or HOME).servers(server)  # only home's history reaches before all splits
+    if (at or group is not None) and (groups := chosen_groups(admin, group, has_position=isinstance(at, Place))):
+        admin = at_group(admin, group_named(groups, group or HOME))  # only home's history reaches before all splits
 
-    def take(nodes: str, place: Callable[[Source], Location]) -> Manifest:
+    def take(nodes: Admin, place: Callable[[Source], Location]) -> Manifest:
         if moment is not None:
             write = partial(_write_past, place, passphrase)
             return query(nodes, ReadState(moment()), write, timeout_s=timeout, stale=allow_stale)
-        settings = client_settings(nodes)
         with progress_bar("backing up") as progress:
             return download(
-                [str(address) for address in in_resolution_order(settings.addresses)],
-                lambda address: open_connection(settings, address, timeout_s=timeout),
+                list(nodes.resolved_addresses()),
+                lambda address: nodes.open_connection(address, timeout_s=timeout),
                 location,
                 passphrase,
                 timeout_s=timeout,
@@ -118,7 +119,7 @@ def create(
             )
 
     with interrupt_on_sigterm():
-        made = {location: take(server, lambda source: location)} if group else back_up_groups(server, location, take)
+        made = {location: take(admin, lambda source: location)} if group else back_up_groups(admin, location, take)
     _report("created", location, made, as_json)
 
 

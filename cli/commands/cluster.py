@@ -14,6 +14,9 @@ import msgspec
 from click.core import ParameterSource
 from msgspec import Struct
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.servers import client_settings
+from raftkv.admin.sharding.groups import FoundGroup
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import InvalidSettings, ReplyError, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
@@ -24,7 +27,7 @@ from raftkv_cli.config.default_server import DEFAULT_DIRECTORY
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import check_password_source, ignored_password
 from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
-from raftkv_cli.config.server_option import DEFAULT_SERVER, client_settings
+from raftkv_cli.config.server_option import DEFAULT_SERVER
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.devcluster.groups import form_groups, in_groups
 from raftkv_cli.devcluster.processes import STOP_SECONDS, Nodes, NodeSpec, Ports, plan
@@ -46,8 +49,7 @@ from raftkv_cli.devcluster.restart import Restart
 from raftkv_cli.devcluster.supervisor import Supervisor, echo, stop_requested
 from raftkv_cli.hints import shell_line
 from raftkv_cli.output import json_option, print_json, print_table
-from raftkv_cli.queries import cluster_status
-from raftkv_cli.shards.groups import FoundGroup, print_groups
+from raftkv_cli.shards.display import print_groups
 
 
 class NodeRow(Struct, frozen=True):
@@ -271,7 +273,7 @@ def _row(node: RunningNode) -> NodeRow:
             pid = next(
                 (
                     seen.pid
-                    for seen in cluster_status(node.with_login(node.client)).nodes
+                    for seen in Admin(node.with_login(node.client)).status().nodes
                     if seen.name == node.name and seen.pid
                 ),
                 pid,

@@ -10,7 +10,6 @@ import shutil
 import sys
 import tempfile
 import time
-from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -19,6 +18,10 @@ import msgspec
 from rich.console import Console
 from rich.table import Table
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.rewind.fetch import spooled
+from raftkv.admin.rewind.outcomes import Outcomes
+from raftkv.admin.rewind.plan import carry_out, fetch_plan
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
@@ -29,12 +32,9 @@ from raftkv.tasks import Tasks
 from raftkv_cli.devcluster import demo_worker
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from raftkv_cli.devcluster.writers import Writers
-from raftkv_cli.history.fetch import spooled
-from raftkv_cli.history.plan import carry_out, fetch_plan
-from raftkv_cli.history.report import Report
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.polling import WaitTimeout, wait_until
-from raftkv_cli.queries import cluster_status
+from raftkv_cli.reporter import TerminalReporter
 
 WRITERS = 6
 LOAD_SECONDS = 2.0
@@ -141,7 +141,7 @@ def run_demo(state: Demo) -> None:
 def _status(state: Demo) -> ClusterStatus | None:
     """Return the cluster status, or None if no node answers."""
     try:
-        return cluster_status(state.servers, timeout_s=5.0)
+        return Admin(state.servers).status(timeout_s=5.0)
     except (Unreachable, ReplyError):
         return None
 
@@ -265,18 +265,16 @@ def _check_every_write(state: Demo, writers: Writers) -> None:
 
 def _undo_flushall(state: Demo, writers: Writers) -> None:
     state.announce("a client sends FLUSHALL by mistake; it is found in the history, and the keys are put back")
+    admin = Admin(state.servers, TerminalReporter())
     with Client(f"raftkv://{state.servers}") as client:
-        before = Place(max(node.applied or 0 for node in cluster_status(state.servers).nodes))
+        before = Place(max(node.applied or 0 for node in admin.status().nodes))
         client.flushall()
         left = client.dbsize()
     began = time.monotonic()
-    with spooled(state.servers, ListWrites(before)) as writes:
+    with spooled(admin, ListWrites(before)) as writes:
         [place] = [write.place for write in writes if isinstance(write, Write) and write.command == "FLUSHALL"]
-    with (
-        fetch_plan(state.servers, PlanUndo(place, content=True)) as changes,
-        closing(Report(changes, applied=True)) as report,
-    ):
-        carry_out(changes, state.servers, report)
+    with fetch_plan(admin, PlanUndo(place, content=True)) as changes:
+        carry_out(changes, admin, Outcomes(changes, applied=True))
     seconds = time.monotonic() - began
     count, missing, wrong = _read_back(state, writers)
     result = f"{left} keys were left; `rewind --undo {place}` put {count - missing - wrong:,} of {count:,} back"

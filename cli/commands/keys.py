@@ -14,19 +14,20 @@ from typing import Final
 import click
 
 import raftkv
+from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding.keys import is_cross_slot
 from raftkv.client import Client
 from raftkv.client.command import write
 from raftkv.client.replies import as_integer
 from raftkv.errors import RaftkvError, ReplyError, Uncertain
 from raftkv.slots import routing_slot
 from raftkv.text.streams import as_utf8
-from raftkv_cli.config.server_option import client_settings, database_option, open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.data.display import text_lines
 from raftkv_cli.data.live import PAGE_KEYS, keys_with_prefix, read_keys
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.output import print_json, write_result
-from raftkv_cli.shards.keys import is_cross_slot
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted_text
 
 STANDARD_INPUT: Final = b"-"
@@ -67,19 +68,19 @@ _registry_option = click.option(
 @server_option
 @database_option
 @timeout_option
-def get(key: bytes, prefix: bool, as_json: bool, registry: bool, server: str, timeout: float | None) -> None:
+def get(key: bytes, prefix: bool, as_json: bool, registry: bool, admin: Admin, timeout: float | None) -> None:
     """Print the value of KEY, of any type.
 
     A string is written byte for byte. On a terminal, a newline is added and binary data is quoted. A collection, such
     as a replicated dict, is printed with one element per line. Exits with 4 if the key does not exist.
     """
     found = False
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         if registry:
             records = _registry_records(client, key, prefix=prefix)
         else:
             keys = keys_with_prefix(client, key) if prefix else [key]
-            records = read_keys(client, keys, client_settings(server).db, with_ttls=as_json)
+            records = read_keys(client, keys, admin.settings.db, with_ttls=as_json)
         for record in records:
             found = True
             _print_record(record, with_key=prefix, as_json=as_json)
@@ -139,7 +140,7 @@ def set_value(
     nx: bool,
     xx: bool,
     registry: bool,
-    server: str,
+    admin: Admin,
     timeout: float | None,
 ) -> None:
     """Set KEY to VALUE.
@@ -157,7 +158,7 @@ def set_value(
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES + 1)
         if len(value) > MAX_VALUE_BYTES:
             raise click.UsageError(f"standard input has more than {MAX_VALUE_BYTES} bytes, the limit for a value")
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         if registry:
             from raftkv.coordination import If, Put
 
@@ -182,21 +183,21 @@ put = click.Command(
 @server_option
 @database_option
 @timeout_option
-def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float | None) -> None:
+def delete(keys: tuple[bytes, ...], registry: bool, admin: Admin, timeout: float | None) -> None:
     """Delete keys and print how many existed.
 
     If a KEY is -, keys are read from standard input, one per line in the format of `raftkv scan`, and deleted in
     batches of 500. In a sharded cluster, keys of different slots are not deleted at one instant.
     """
     deleted = 0
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         try:
             for batch in _batches(keys):
                 if registry:
                     for key in batch:
                         deleted += _open_registry(client).delete(_registry_key(key))
                 else:
-                    deleted += _delete(client, batch, server)
+                    deleted += _delete(client, batch, admin)
         except (RaftkvError, KeyboardInterrupt, BadLine):
             if deleted:
                 click.echo(f"{deleted} keys were deleted before this error:", err=True)
@@ -204,17 +205,17 @@ def delete(keys: tuple[bytes, ...], registry: bool, server: str, timeout: float 
     write_result(b"%d\n" % deleted)
 
 
-def _delete(client: Client[bytes], keys: list[bytes], server: str) -> int:
+def _delete(client: Client[bytes], keys: list[bytes], admin: Admin) -> int:
     try:
         # Unlike `Client.delete`, a plain DEL changes nothing if the slots differ.
         return int(client.run(write(as_integer, "DEL", *keys)))
     except ReplyError as error:
         if not is_cross_slot(error):
             raise
-    from raftkv_cli.shards.groups import find_groups, require_serving  # so that a plain `get` starts sooner
+    from raftkv.admin.sharding.groups import find_groups, require_serving  # so that a plain `get` starts sooner
 
     slots, pipeline = {*map(routing_slot, keys)}, client.pipeline()
-    require_serving([group for group in find_groups(server) if group.owns_any(slots)], "the keys were not deleted")
+    require_serving([group for group in find_groups(admin) if group.owns_any(slots)], "the keys were not deleted")
     for key in keys:
         pipeline.delete(key)
     outcomes = pipeline.execute(raise_on_error=False)
@@ -232,12 +233,12 @@ def _delete(client: Client[bytes], keys: list[bytes], server: str) -> int:
 @server_option
 @database_option
 @timeout_option
-def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
+def incr(key: bytes, by: int, admin: Admin, timeout: float | None) -> None:
     """Increment the integer in KEY and print the result.
 
     A key that does not exist counts as 0.
     """
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         write_result(b"%d\n" % client.incr_by(key, by))
 
 
@@ -260,7 +261,7 @@ def incr(key: bytes, by: int, server: str, timeout: float | None) -> None:
 @server_option
 @database_option
 @timeout_option
-def scan(match: bytes | None, kind: str | None, count: int | None, server: str, timeout: float | None) -> None:
+def scan(match: bytes | None, kind: str | None, count: int | None, admin: Admin, timeout: float | None) -> None:
     """List keys, one per line.
 
     A key that is not plain text or starts with a double quote is printed quoted; `raftkv del -` and `raftkv shell`
@@ -268,7 +269,7 @@ def scan(match: bytes | None, kind: str | None, count: int | None, server: str, 
     each page.
     """
     output = sys.stdout.buffer
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         cursor, page = client.scan(0, match=match, count=count, type=kind)
         output.writelines(line_of(key) + b"\n" for key in page)
         while cursor:
@@ -283,12 +284,12 @@ def scan(match: bytes | None, kind: str | None, count: int | None, server: str, 
 @server_option
 @database_option
 @timeout_option
-def ls(prefix: bytes, registry: bool, server: str, timeout: float | None) -> None:
+def ls(prefix: bytes, registry: bool, admin: Admin, timeout: float | None) -> None:
     """List the keys that start with PREFIX, or all, in order.
 
     Keys are printed as by `raftkv scan`, which takes a pattern or a type, and does not wait to sort them.
     """
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         if registry:
             keys = [record.key for record in _registry_records(client, prefix, prefix=True)]
         else:

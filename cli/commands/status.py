@@ -10,14 +10,16 @@ from typing import Final
 import click
 from msgspec.structs import asdict
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.checks import history_summary, trouble_of
+from raftkv.admin.reporter import Reporter
+from raftkv.admin.sharding.groups import FoundGroup, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option, with_failover
 from raftkv_cli.config.value_types import Seconds
-from raftkv_cli.diagnosis.checks import history_summary, trouble_of
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
-from raftkv_cli.queries import cluster_status
-from raftkv_cli.shards.groups import FoundGroup, find_groups, print_groups
+from raftkv_cli.shards.display import print_groups
 
 WATCH_TIMEOUT_S: Final = 2.0
 """How long --watch waits for one node before it asks the next."""
@@ -33,7 +35,7 @@ _OPTIONAL: Final = ("digest", "last", "committed", "peer", "max_version", "versi
 @click.option("--watch", is_flag=True, help="Repeat until Ctrl-C, also while no node answers.")
 @click.option("--interval", type=Seconds(0.05, 86_400), metavar="SECONDS", help="The pause of --watch.  [default: 1]")
 @json_option
-def status(server: str, watch: bool, interval: float | None, as_json: bool) -> None:
+def status(admin: Admin, watch: bool, interval: float | None, as_json: bool) -> None:
     """Show the leader, the machine version and the state of each node.
 
     LAST, COMMITTED and APPLIED are log indexes, and LAG is the number of committed entries that a node has not applied.
@@ -47,45 +49,45 @@ def status(server: str, watch: bool, interval: float | None, as_json: bool) -> N
     """
     if watch:
         with suppress(KeyboardInterrupt):
-            _watch(with_failover(server), interval or 1.0, as_json)
+            _watch(with_failover(admin), interval or 1.0, as_json)
     elif interval is not None:
         raise click.UsageError("--interval needs --watch")
     elif as_json:
-        print_json(_document(server, cluster_status(server)))
+        print_json(_document(admin, admin.status()))
     else:
-        known = cluster_status(server)
-        _print_cluster(known, find_groups(server, known))
+        known = admin.status()
+        _print_cluster(known, find_groups(admin, known), admin.reporter)
 
 
-def _watch(server: str, interval_s: float, as_json: bool) -> None:
+def _watch(admin: Admin, interval_s: float, as_json: bool) -> None:
     while True:
         known: ClusterStatus | str
         try:
-            known = cluster_status(server, timeout_s=WATCH_TIMEOUT_S)
+            known = admin.status(timeout_s=WATCH_TIMEOUT_S)
         except RaftkvError as error:
             known = str(error)
         if as_json:
-            print_json({"error": known} if isinstance(known, str) else _document(server, known), one_line=True)
+            print_json({"error": known} if isinstance(known, str) else _document(admin, known), one_line=True)
         else:
-            groups = [] if isinstance(known, str) else find_groups(server, known, timeout_s=WATCH_TIMEOUT_S)
+            groups = [] if isinstance(known, str) else find_groups(admin, known, timeout_s=WATCH_TIMEOUT_S)
             if sys.stdout.isatty():
                 click.clear()
             print_paragraph(time.strftime("%Y-%m-%d %H:%M:%S"))
             if isinstance(known, str):
                 print_paragraph(known)
             else:
-                _print_cluster(known, groups)
+                _print_cluster(known, groups, admin.reporter)
             click.echo()
         time.sleep(interval_s)
 
 
-def _document(server: str, known: ClusterStatus) -> object:
-    return known if known.shards is None else asdict(known) | {"groups": find_groups(server, known)}
+def _document(admin: Admin, known: ClusterStatus) -> object:
+    return known if known.shards is None else asdict(known) | {"groups": find_groups(admin, known)}
 
 
-def _print_cluster(known: ClusterStatus, groups: list[FoundGroup]) -> None:
+def _print_cluster(known: ClusterStatus, groups: list[FoundGroup], reporter: Reporter) -> None:
     if known.shards is None:
-        _print(known, f"cluster {known.cluster}")
+        _print(known, f"cluster {known.cluster}", reporter)
         return
     serving = sum(not group.problem for group in groups)
     print_paragraph(f"cluster {known.cluster}  sharded  {serving} of {len(groups)} groups serve")
@@ -95,10 +97,10 @@ def _print_cluster(known: ClusterStatus, groups: list[FoundGroup]) -> None:
     for group in groups:
         if group.status is not None:
             click.echo()
-            _print(group.status, f"group {group.name}")
+            _print(group.status, f"group {group.name}", reporter)
 
 
-def _print(known: ClusterStatus, title: str) -> None:
+def _print(known: ClusterStatus, title: str, reporter: Reporter) -> None:
     version = known.machine_version or "unknown"
     print_paragraph(f"{title}  leader {known.leader or 'none'}  term {known.term}  version {version}")
     print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes], optional=_OPTIONAL)
@@ -109,7 +111,7 @@ def _print(known: ClusterStatus, title: str) -> None:
     for node in known.nodes:
         if node.disk_full:
             print_paragraph(f"note: the disk of {node.name} is full or at its quota")
-        if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known)):
+        if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known, reporter)):
             print_paragraph(f"note: {'; '.join(trouble)}")
     if known.waiting:
         print_paragraph(f"note: {known.waiting}")

@@ -10,6 +10,7 @@ from typing import Any, get_args
 import click
 import msgspec
 
+from raftkv.admin.cluster import Admin
 from raftkv.client.source import Resolver
 from raftkv.errors import RaftkvError, UnknownTask
 from raftkv.tasks import Tasks
@@ -30,8 +31,8 @@ def tasks() -> None:
 
 
 @contextmanager
-def _open(server: str, timeout: float | None) -> Iterator[Tasks]:
-    with open_client(server, timeout) as client:
+def _open(admin: Admin, timeout: float | None) -> Iterator[Tasks]:
+    with open_client(admin, timeout) as client:
         try:
             yield Tasks(client)
         except UnknownTask as error:
@@ -61,9 +62,9 @@ def _shown(value: object) -> object:
 @json_option
 @server_option
 @timeout_option
-def list_tasks(as_json: bool, server: str, timeout: float | None, limit: int, **filters: Any) -> None:
+def list_tasks(as_json: bool, admin: Admin, timeout: float | None, limit: int, **filters: Any) -> None:
     """List tasks in the order of their ids, which for generated ids is oldest first."""
-    with _open(server, timeout) as app:
+    with _open(admin, timeout) as app:
         found = app.list(limit=limit + 1, **filters)
         if filters["state"] in (None, "queued"):
             _warn_of_unserved(app, filters["queue"], filters["name"])
@@ -80,9 +81,9 @@ def list_tasks(as_json: bool, server: str, timeout: float | None, limit: int, **
 @json_option
 @server_option
 @timeout_option
-def counts(as_json: bool, server: str, timeout: float | None) -> None:
+def counts(as_json: bool, admin: Admin, timeout: float | None) -> None:
     """Count the tasks of each queue by state."""
-    with _open(server, timeout) as app:
+    with _open(admin, timeout) as app:
         found = app.counts()
         _warn_of_unserved(app)
     if as_json:
@@ -96,9 +97,9 @@ def counts(as_json: bool, server: str, timeout: float | None) -> None:
 @json_option
 @server_option
 @timeout_option
-def show(task_id: str, as_json: bool, server: str, timeout: float | None) -> None:
+def show(task_id: str, as_json: bool, admin: Admin, timeout: float | None) -> None:
     """Show a task with its arguments, and its result or last error."""
-    with _open(server, timeout) as app:
+    with _open(admin, timeout) as app:
         task = app.get(task_id).info()
         if task.state == "queued":
             _warn_of_unserved(app, task.queue, task.name)
@@ -123,13 +124,13 @@ def show(task_id: str, as_json: bool, server: str, timeout: float | None) -> Non
 @click.option("--name", metavar="NAME", help="With --all: only calls of this task.")
 @server_option
 @timeout_option
-def retry(task_id: str | None, every: bool, server: str, timeout: float | None, **filters: str | None) -> None:
+def retry(task_id: str | None, every: bool, admin: Admin, timeout: float | None, **filters: str | None) -> None:
     """Queue a failed, cancelled or scheduled task now, with all its retries."""
     if every == (task_id is not None):
         raise click.UsageError("give either an ID or --all")
     if not every and any(value is not None for value in filters.values()):
         raise click.UsageError("--queue and --name need --all")
-    with _open(server, timeout) as app:
+    with _open(admin, timeout) as app:
         if task_id is None:
             write_result(b"%d\n" % app.retry_all(**filters))
             return
@@ -143,9 +144,9 @@ def retry(task_id: str | None, every: bool, server: str, timeout: float | None, 
 @click.argument("task_id", metavar="ID")
 @server_option
 @timeout_option
-def cancel(task_id: str, server: str, timeout: float | None) -> None:
+def cancel(task_id: str, admin: Admin, timeout: float | None) -> None:
     """Cancel a task. If it is running, it is stopped and commits nothing."""
-    with _open(server, timeout) as app:
+    with _open(admin, timeout) as app:
         task = app.get(task_id)
         if not task.cancel():
             raise NegativeResult(f"the task has already finished: it is {task.info().state}")
@@ -163,7 +164,7 @@ def cancel(task_id: str, server: str, timeout: float | None) -> None:
 @click.option("--name", metavar="NAME", help="Delete only calls of this task.")
 @server_option
 @timeout_option
-def purge(state: State, server: str, timeout: float | None, **filters: str | None) -> None:
+def purge(state: State, admin: Admin, timeout: float | None, **filters: str | None) -> None:
     """Delete tasks with their arguments and results, and print their number. This cannot be undone."""
-    with _open(server, timeout) as app:
+    with _open(admin, timeout) as app:
         write_result(b"%d\n" % app.purge(state, **filters))

@@ -1,15 +1,14 @@
 """The ``--server``, login, TLS and ``--timeout`` options, shared by all commands that contact a cluster, and the client
 they open.
 
-A command receives one string, `server`, which carries everything that is needed to connect.
+A command receives them all as one argument, `admin`.
 """
 
 from __future__ import annotations
 
 import functools
 import os
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -18,13 +17,13 @@ from urllib.parse import parse_qs
 import click
 from click.core import ParameterSource
 
-from raftkv import Unavailable, Uncertain, connect
+from raftkv import Unavailable, Uncertain
+from raftkv.admin.cluster import Admin
+from raftkv.admin.servers import CALL_TIMEOUT_S, SERVER_HINT, as_url, client_settings, in_database
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.client.url import DATABASES, DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S, Address, Settings, parse_url
+from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Address, Settings
 from raftkv.errors import InvalidSettings, ReplyError
-from raftkv.net.addresses import is_numeric
-from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv.tls.client import url_options
 from raftkv.tls.contexts import new_context, present, trust
 from raftkv_cli.config.default_server import development_nodes
@@ -32,16 +31,12 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.login_options import login_options
 from raftkv_cli.config.options import Setting, found_in, rank, source_name
 from raftkv_cli.config.value_types import Seconds, UserPath
-from raftkv_cli.hints import Hint, options_for, remember_connection, shell_word, used_password_file
+from raftkv_cli.hints import Connection, options_for, remember_connection, shell_word, used_password_file
+from raftkv_cli.reporter import TerminalReporter
 
 DEFAULT_SERVER = "127.0.0.1:7001"
-SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
-CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
-"""The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
 _PROBE_S = 0.2
 """How long the choice of a hint waits for a node. It is short, because the command's timeout has already passed."""
-LOOKUP_S = 30.0
-"""How long a command waits for slow name lookups. It runs once, so it has no cached addresses to fall back on."""
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -71,21 +66,25 @@ def server_option(function: _Function) -> _Function:
         metavar="HOST:PORT,…",
         help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
     )
-    return decorator(login_options(tls_options(_complete_server(config_option(function)))))
+    return decorator(login_options(tls_options(_pass_admin(config_option(function)))))
 
 
-def _complete_server(function: _Function) -> _Function:
-    """Add the configured password, and the other development nodes if no node listens at the default address."""
+def _pass_admin(function: _Function) -> _Function:
+    """Turn the argument `server` into `admin`.
+
+    Add the configured password, and the other development nodes if no node listens at the default address.
+    """
 
     @functools.wraps(function)
     def merged(*args: Any, server: str, **rest: Any) -> Any:
-        if _is_default() and _first_listening(server) is None:
-            server = with_failover(server)
+        if _is_default() and _first_listening(Admin(server)) is None:
+            server = with_failover(Admin(server)).servers
         context = click.get_current_context()
         if context.params["user"] and not client_settings(server).password:
             server = _with_configured_login(server) or server
-        remember_connection(functools.cache(functools.partial(_hint_options, context, server)))
-        return function(*args, server=server, **rest)
+        connection = Connection(context.params, functools.cache(functools.partial(_hint_options, context, server)))
+        remember_connection(connection)
+        return function(*args, admin=Admin(server, TerminalReporter(connection)), **rest)
 
     return cast("_Function", merged)
 
@@ -107,7 +106,7 @@ def _with_configured_login(server: str) -> str | None:
     if not is_same or not configured.password or (configured.tls is not None and wanted.tls is None):
         return None
     login = url.partition("://")[2].rpartition("@")[0]
-    scheme, _, rest = _as_url(server).partition("://")
+    scheme, _, rest = as_url(server).partition("://")
     return f"{scheme}://{login}@{rest.rpartition('@')[2]}"
 
 
@@ -116,9 +115,9 @@ def _hint_options(context: click.Context, server: str, db: int | None) -> str:
     with context.scope(cleanup=False):
         settings, file = client_settings(server), found_in(context).file
         has_configured_login = bool(settings.password and _with_configured_login(server))
-        server = with_failover(server)
+        server = with_failover(Admin(server)).servers
     if db is not None and db != settings.db:
-        server = _in_database(server, db)
+        server = in_database(server, db)
     names_user = settings.username != "default" or context.params["user"] or has_configured_login
     options = options_for(server, settings.username if names_user else None, used_password_file())
     overrides_file = (
@@ -129,15 +128,10 @@ def _hint_options(context: click.Context, server: str, db: int | None) -> str:
     return options
 
 
-def status_hint() -> str:
-    """Return the advice for a cluster that runs but is unavailable."""
-    return f"`{Hint.STATUS.line()}` shows which nodes are unreachable"
-
-
-def with_failover(server: str) -> str:
-    """Return `server`, or if the user gave none, all nodes of the development cluster."""
-    nodes = development_nodes(client_settings(server)) if _is_default() else []
-    return at_node(server, ",".join(nodes)) if nodes else server
+def with_failover(admin: Admin) -> Admin:
+    """Return `admin`, or if the user named no nodes, all nodes of the development cluster."""
+    nodes = development_nodes(admin.settings) if _is_default() else []
+    return admin.at(*nodes) if nodes else admin
 
 
 def _is_default() -> bool:
@@ -145,22 +139,18 @@ def _is_default() -> bool:
 
 
 def database_option(function: _Function) -> _Function:
-    """Add --db to a command, below `server_option`, and merge its value into the `server` argument."""
+    """Add --db to a command, below `server_option`, and merge its value into the `admin` argument."""
 
     @functools.wraps(function)
-    def merged(*args: Any, server: str, db: int | None, **rest: Any) -> Any:
+    def merged(*args: Any, admin: Admin, db: int | None, **rest: Any) -> Any:
         if db is not None:
-            server = _in_database(server, db)
-        return function(*args, server=server, **rest)
+            admin = Admin(in_database(admin.servers, db), admin.reporter)
+        return function(*args, admin=admin, **rest)
 
     text = "The database.  [default: 0, or the URL's]"
     return cast(
         "_Function", click.option("--db", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)(merged)
     )
-
-
-def _in_database(server: str, db: int) -> str:
-    return f"{_as_url(server)}{'&' if '?' in server else '?'}db={db}"
 
 
 def tls_options(function: _Function) -> _Function:
@@ -205,23 +195,8 @@ def _with_tls(servers: str, ca: Path | None, cert: Path | None, key: Path | None
         trust(trial, ca, what=names["tls_ca"])
     if cert is not None and key is not None:
         present(trial, cert, key, what=(names["tls_cert"], names["tls_key"]))
-    rest = _as_url(servers).partition("://")[2]
+    rest = as_url(servers).partition("://")[2]
     return f"raftkvs://{rest}{'&' if '?' in rest else '?'}{options}"
-
-
-def _as_url(servers: str) -> str:
-    return servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
-
-
-def at_node(servers: str, address: str) -> str:
-    """Return `servers` with its nodes replaced by `address`, which may be a list. Credentials and options are kept."""
-    if "://" not in servers:
-        return address
-    scheme, _, rest = servers.partition("://")
-    location, question, options = rest.partition("?")
-    credentials, at, nodes = location.rpartition("@")
-    _, slash, path = nodes.partition("/")
-    return f"{scheme}://{credentials}{at}{address}{slash}{path}{question}{options}"
 
 
 timeout_option = click.option(
@@ -232,58 +207,22 @@ timeout_option = click.option(
 )
 
 
-def url_of(servers: str) -> str:
-    """Return the URL for `servers`, which is ``host:port,…`` or a URL.
-
-    By default only other groups are discovered, because a command ends before its client could use other nodes.
-    """
-    url = _as_url(servers)
-    for option, value in (("discover", "groups"), ("timeout", f"{CALL_TIMEOUT_S:g}")):
-        if f"{option}=" not in url:
-            url += f"{'&' if '?' in url else '?'}{option}={value}"
-    return url
-
-
-def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
-    """Return the client settings for `servers`, which is ``host:port,…`` or a URL.
-
-    Raises:
-        InvalidSettings: `servers` is malformed.
-    """
-    return parse_url(url_of(servers), timeout_s=timeout_s)
-
-
-def in_resolution_order(addresses: Sequence[Address]) -> Iterator[Address]:
-    """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish."""
-    lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
-    waiting, started_s = list(addresses), time.monotonic()
-    while waiting and (elapsed_s := time.monotonic() - started_s) < LOOKUP_S:
-        candidates = waiting if elapsed_s >= GRACE_SECONDS else waiting[:1]
-        ready = next((one for one in candidates if one.host not in lookups or lookups[one.host].done.is_set()), None)
-        if ready is None:
-            lookups[waiting[0].host].done.wait(0.05)
-        else:
-            waiting.remove(ready)
-            yield ready
-    yield from waiting
-
-
 @contextmanager
-def with_hint(servers: str) -> Iterator[None]:
-    """Add a hint to an `Unavailable` error, depending on whether any node is listening at `servers`."""
+def with_hint(admin: Admin) -> Iterator[None]:
+    """Add a hint to an `Unavailable` error, depending on whether any node of `admin` is listening."""
     try:
         yield
     except Unavailable as error:
-        address = _first_listening(servers)
+        address = _first_listening(admin)
         if address is None:
             raise Unavailable(f"{error}; {SERVER_HINT}") from error
-        if _rejects_connections(address, client_settings(servers)):  # `status` would be rejected too
+        if _rejects_connections(address, admin.settings):  # `status` would be rejected too
             raise
-        raise Unavailable(f"{error}; {status_hint()}") from error
+        raise Unavailable(f"{error}; {admin.status_advice()}") from error
 
 
-def _first_listening(servers: str) -> Address | None:
-    for address in client_settings(servers).addresses:
+def _first_listening(admin: Admin) -> Address | None:
+    for address in admin.settings.addresses:
         with suppress(Unreachable), DirectConnection(str(address), timeout_s=1.0):
             return address
     return None
@@ -302,16 +241,15 @@ def _rejects_connections(address: Address, settings: Settings) -> bool:
 
 
 @contextmanager
-def open_client(servers: str, timeout_s: float | None) -> Iterator[Client[bytes]]:
-    """Open a client of `servers` for the duration of one command.
+def open_client(admin: Admin, timeout_s: float | None) -> Iterator[Client[bytes]]:
+    """Open a client of `admin` for the duration of one command.
 
     Raises:
-        InvalidSettings: `servers` is malformed.
         Uncertain: The user interrupted the command, so its outcome is unknown.
     """
-    if timeout_s is None and "timeout=" not in servers:  # the default timeout starts once one name has been resolved
-        next(in_resolution_order(client_settings(servers).addresses))
-    with with_hint(servers), connect(url_of(servers), timeout=timeout_s) as client:
+    if timeout_s is None and "timeout=" not in admin.servers:  # the default starts once one name has been resolved
+        next(admin.resolved_addresses())
+    with with_hint(admin), admin.client(timeout_s=timeout_s) as client:
         try:
             yield client
         except KeyboardInterrupt as error:

@@ -17,12 +17,14 @@ import click
 import msgspec
 
 from raftkv import connect
+from raftkv.admin.cluster import Admin
+from raftkv.admin.servers import url_of
 from raftkv.client import Client
 from raftkv.coordination import Election, Event, Leader, Lock, Registry
 from raftkv.coordination.keeper import DEFAULT_TTL_S, MAX_TTL_S, MIN_TTL_S
 from raftkv.coordination.records import key_bytes
 from raftkv_cli.commands.keys import NegativeResult
-from raftkv_cli.config.server_option import client_settings, database_option, server_option, url_of, with_hint
+from raftkv_cli.config.server_option import database_option, server_option, with_hint
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.coordination.supervisor import STOP_SIGNALS, check_program, handling, supervise
 from raftkv_cli.data.display import text_lines
@@ -73,10 +75,12 @@ def _exit_on(number: int) -> NoReturn:
 
 
 @contextmanager
-def _client(servers: str) -> Iterator[Client[bytes]]:
+def _client(admin: Admin) -> Iterator[Client[bytes]]:
     """Open a client. A stop signal unwinds the block, which releases or withdraws whatever it holds."""
-    url = url_of(servers) if "discover=" in servers else url_of(servers).replace("discover=groups", "discover=yes")
-    with with_hint(servers), connect(url) as client, handling(STOP_SIGNALS, _exit_on):
+    url = url_of(admin.servers)
+    if "discover=" not in admin.servers:
+        url = url.replace("discover=groups", "discover=yes")
+    with with_hint(admin), connect(url) as client, handling(STOP_SIGNALS, _exit_on):
         yield client
 
 
@@ -96,7 +100,7 @@ def _run(held: Lock | Election, command: Sequence[str], kill_after_s: float, wha
 @_kill_after_option
 @server_option
 def lock(
-    name: str, command: tuple[str, ...], ttl: float, timeout: float | None, kill_after: float, server: str
+    name: str, command: tuple[str, ...], ttl: float, timeout: float | None, kill_after: float, admin: Admin
 ) -> None:
     """Run COMMAND while holding the lock NAME.
 
@@ -106,7 +110,7 @@ def lock(
     Exits with 3 if the lock was lost, and with 4 if it was not free within --timeout.
     """
     check_program(command[0])
-    with _client(server) as client:
+    with _client(admin) as client:
         held = Lock(client, name, ttl)
         try:
             if not held.acquire(timeout=timeout):
@@ -135,7 +139,7 @@ def elect(
     ttl: float,
     timeout: float | None,
     kill_after: float,
-    server: str,
+    admin: Admin,
     as_json: bool,
 ) -> None:
     """Campaign in the election NAME, or show its leader.
@@ -151,7 +155,7 @@ def elect(
         raise click.UsageError("VALUE is missing; write: raftkv elect NAME VALUE -- COMMAND")
     if command:
         check_program(command[0])
-    with _client(server) as client, Election(client, name, ttl) as election:
+    with _client(admin) as client, Election(client, name, ttl) as election:
         if observe:
             for leader in election.observe():
                 _print_leader(leader, as_json)
@@ -184,7 +188,7 @@ def elect(
 @server_option
 @database_option
 @_json_option
-def watch(prefix: str, since: int | None, keys: bool, registry: bool, server: str, as_json: bool) -> None:
+def watch(prefix: str, since: int | None, keys: bool, registry: bool, admin: Admin, as_json: bool) -> None:
     """Print the changes of the keys that start with PREFIX, until interrupted.
 
     By default these are registry keys. Each line has the revision, `put` or `delete`, the key, and after a put the
@@ -195,19 +199,19 @@ def watch(prefix: str, since: int | None, keys: bool, registry: bool, server: st
     if keys:
         if registry or since is not None:
             raise click.UsageError("--keys takes neither --registry nor --since; `raftkv history` lists past writes")
-        _watch_keys(key_bytes(prefix), server, as_json)
+        _watch_keys(key_bytes(prefix), admin, as_json)
     if click.get_current_context().params.get("db") is not None:
         raise click.UsageError("the registry belongs to no database; --db needs --keys")
-    with _client(server) as client, Registry(client).watch(prefix, since=since) as events:
+    with _client(admin) as client, Registry(client).watch(prefix, since=since) as events:
         if not registry and (sys.stderr.isatty() or not (as_json or since is not None)):
             click.echo("note: watching the registry; add --keys to see `raftkv set` and other Redis writes", err=True)
         for event in events:
             _print_event(event, as_json)
 
 
-def _watch_keys(prefix: bytes, server: str, as_json: bool) -> NoReturn:
-    db = client_settings(server).db
-    with _client(server) as client:
+def _watch_keys(prefix: bytes, admin: Admin, as_json: bool) -> NoReturn:
+    db = admin.settings.db
+    with _client(admin) as client:
         poller = KeyPoller(client, prefix)
         click.echo(f"watching database {db}", err=True)
         while True:

@@ -13,6 +13,7 @@ from typing import IO, Final
 
 import msgspec
 
+from raftkv.admin.reporter import Hint
 from raftkv.kv.algorithms.floats import parse_score
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import MAX_KEY_BYTES
@@ -24,7 +25,7 @@ from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.stream import LEAST_ID, parse_id
 from raftkv_cli.data.records import PART_BYTES, REGISTRY, SCALARS, BadFile, Item, Library, Note, Record, Unsupported
 from raftkv_cli.data.stream_state import stream_state
-from raftkv_cli.hints import Hint
+from raftkv_cli.hints import running_hint
 
 BATCH_KEYS: Final = 1000
 _WORD_BYTES: Final = 64
@@ -79,7 +80,7 @@ class CheckedFile:
                 hint = (
                     ""
                     if item.line
-                    else f"; `{Hint.IMPORT_REDIS.line('URL')}` copies the other keys from a running server"
+                    else f"; `{running_hint(Hint.IMPORT_REDIS, 'URL')}` copies the other keys from a running server"
                 )
                 raise BadFile(f"{error}{hint}", item.line, item.key) from error
             if unfinished is None:

@@ -16,14 +16,16 @@ from typing import IO, Final, NoReturn
 import click
 import msgspec
 
-from raftkv import connect
+from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding.copies import Check, copy_groups
+from raftkv.admin.sharding.groups import at_group, find_groups, group_named, require_groups, require_serving
 from raftkv.backup.archive import no_progress
 from raftkv.backup.download import read_state
 from raftkv.backup.manifest import Source
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
 from raftkv.errors import ReplyError, Unavailable
 from raftkv.slots import HOME_SLOT, SLOTS
-from raftkv_cli.config.server_option import client_settings, in_resolution_order, open_client, server_option, url_of
+from raftkv_cli.config.server_option import open_client, server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.checked_file import CheckedFile
 from raftkv_cli.data.database_loader import DatabaseLoader
@@ -41,9 +43,6 @@ from raftkv_cli.data.resp_export import RespExport
 from raftkv_cli.data.snapshot import Snapshot, records_of
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
-from raftkv_cli.queries import open_connection
-from raftkv_cli.shards.copies import Check, copy_groups
-from raftkv_cli.shards.groups import find_groups, group_named, require_groups, require_serving
 
 _PROGRESS_KEYS: Final = 1000
 _PRINTED_PROBLEMS: Final = 20
@@ -80,7 +79,7 @@ def export(
     allow_stale: bool,
     without: tuple[str, ...],
     timeout: float,
-    server: str,
+    admin: Admin,
 ) -> None:
     """Write all keys to FILE or standard output.
 
@@ -90,15 +89,14 @@ def export(
 
     `raftkv export --format resp | redis-cli --pipe` loads the keys into Redis, and replaces those of the same names.
     """
-    settings = client_settings(server)
-    only_db = db if db is not None else settings.db or None
+    only_db = db if db is not None else admin.settings.db or None
     snapshots: list[Snapshot] = []
     is_sharded = False
     slots = range(HOME_SLOT, HOME_SLOT + 1) if only_db else range(SLOTS)
     if without:
-        server, without = _leave_out(server, without, slots)
+        admin, without = _leave_out(admin, without, slots)
 
-    def copy(nodes: str, check: Check) -> Source:
+    def copy(nodes: Admin, check: Check) -> Source:
         def fill(source: Source, pages: Iterator[bytes]) -> Source:
             nonlocal is_sharded
             is_sharded |= source.shards is not None
@@ -109,8 +107,8 @@ def export(
         snapshots.append(Snapshot(spools.enter_context(tempfile.TemporaryFile())))  # noqa: SIM115
         with progress_bar("reading") as progress:
             return read_state(
-                [str(address) for address in in_resolution_order(client_settings(nodes).addresses)],
-                lambda address: open_connection(settings, address, timeout_s=timeout),
+                list(nodes.resolved_addresses()),
+                lambda address: admin.open_connection(address, timeout_s=timeout),
                 fill,
                 timeout_s=timeout,
                 allow_stale=allow_stale,
@@ -121,7 +119,7 @@ def export(
         if form == "resp" and output.isatty():
             raise click.UsageError("--format resp is binary; name a FILE, or pipe it into `redis-cli --pipe`")
         try:
-            copy_groups(server, copy, slots, without)
+            copy_groups(admin, copy, slots, without)
         except Unavailable as error:
             hint = ". Nothing was exported; --without GROUP exports the other groups" if is_sharded else ""
             raise Unavailable(f"{error}{hint}") from error
@@ -133,15 +131,15 @@ def export(
         print_line(f"exported {counted_keys(count)} to {file}", err=True)
 
 
-def _leave_out(server: str, names: tuple[str, ...], slots: range) -> tuple[str, tuple[str, ...]]:
-    """Say what an export without the groups `names` lacks. Return the servers to begin with, and the exact names."""
-    groups = require_groups(server)
+def _leave_out(admin: Admin, names: tuple[str, ...], slots: range) -> tuple[Admin, tuple[str, ...]]:
+    """Say what an export without the groups `names` lacks. Return the nodes to begin with, and the exact names."""
+    groups = require_groups(admin)
     omitted = {group.name: group for group in (group_named(groups, name) for name in names)}
     if not (others := [group for group in groups if group.name not in omitted and group.owns_any(slots)]):
         raise click.UsageError("--without leaves nothing to export")
     for group in omitted.values():
         print_line(f"warning: the export lacks {group.title}", err=True)
-    return others[0].servers(server), tuple(omitted)
+    return at_group(admin, others[0]), tuple(omitted)
 
 
 def _write_export(
@@ -208,7 +206,7 @@ def file_command(
     registry: bool,
     form: str | None,
     timeout: float,
-    server: str,
+    admin: Admin,
     as_json: bool,
 ) -> None:
     """Import the keys in FILE; the word `file` is optional.
@@ -222,13 +220,13 @@ def file_command(
     """
     if registry and db is not None:
         raise click.UsageError("the registry belongs to no database, so --registry takes no --db")
-    import_file(file, form, server, db=db, replace=replace, timeout_s=timeout, as_json=as_json, to_registry=registry)
+    import_file(file, form, admin, db=db, replace=replace, timeout_s=timeout, as_json=as_json, to_registry=registry)
 
 
 def import_file(
     name: str,
     form: str | None,
-    server: str,
+    admin: Admin,
     *,
     db: int | None,
     replace: bool,
@@ -238,23 +236,23 @@ def import_file(
 ) -> NoReturn:
     """Check and import the file `name`, print the summary, and exit."""
     with interrupt_on_sigterm(), tempfile.TemporaryFile() as spool:
-        target = db if db is not None else client_settings(server).db or None
+        target = db if db is not None else admin.settings.db or None
         checked = CheckedFile(spool, target, to_registry=to_registry)
         is_rdb = _check_file(name, form, checked)
-        with open_client(server, None) as client:  # fails early, with the usual hints
+        with open_client(admin, None) as client:  # fails early, with the usual hints
             [pong] = Destination(client).pipeline([("PING",)])
             if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
                 raise pong
         if not (target or to_registry):
-            require_serving(find_groups(server), "nothing was imported")
+            require_serving(find_groups(admin), "nothing was imported")
         databases = range(DATABASES) if target is None else [target]
-        may_have_leftovers = is_rdb and not to_registry and count_keys(server, databases, timeout_s) > 0
+        may_have_leftovers = is_rdb and not to_registry and count_keys(admin, databases, timeout_s) > 0
         with progress_bar("importing") as progress:
             report = Report(checked.keys, progress, _PRINTED_PROBLEMS)
             _report_remarks(checked, report)
-            import_libraries(checked.libraries, server, timeout_s, report, replace=replace)
-            _load(checked, report, server, timeout_s, replace)
-        if may_have_leftovers and count_keys(server, databases, timeout_s) > checked.keys - report.summary.vanished:
+            import_libraries(checked.libraries, admin, timeout_s, report, replace=replace)
+            _load(checked, report, admin, timeout_s, replace)
+        if may_have_leftovers and count_keys(admin, databases, timeout_s) > checked.keys - report.summary.vanished:
             print_notes([f"a database has keys that the file lacks; {LEFTOVER_ADVICE}"])
     print_summary(report.summary, as_json, vanished="had expired")
     sys.exit(1 if report.summary.problems else 0)
@@ -283,7 +281,7 @@ def _report_remarks(checked: CheckedFile, report: Report) -> None:
             report.failed(remark.key, remark.reason, remark.db)
 
 
-def _load(checked: CheckedFile, report: Report, server: str, timeout_s: float, replace: bool) -> None:
+def _load(checked: CheckedFile, report: Report, admin: Admin, timeout_s: float, replace: bool) -> None:
     databases: dict[int, DatabaseLoader] = {}
     running: deque[Future[None]] = deque()
     batches = checked.batches()
@@ -291,7 +289,7 @@ def _load(checked: CheckedFile, report: Report, server: str, timeout_s: float, r
         for batch in batches:
             db = batch[0].db
             if db not in databases:
-                client = stack.enter_context(connect(url_of(server), db=db, timeout=timeout_s))
+                client = stack.enter_context(admin.client(db=db, timeout_s=timeout_s))
                 databases[db] = DatabaseLoader(client, db, report, replace=replace)
             if len(running) == _BATCHES_IN_FLIGHT:
                 running.popleft().result()

@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from raftkv.admin.sharding.keys import name_beside
 from raftkv.client import Client
 from raftkv.client.command import AnyCommand, Command, Kind, encode
 from raftkv.client.direct import Argument
@@ -14,7 +15,6 @@ from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv_cli.data.records import PART_BYTES, PART_ELEMENTS
-from raftkv_cli.shards.keys import name_beside
 
 Request = tuple[Argument, ...]
 

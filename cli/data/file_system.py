@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 from msgspec import structs
 
+from raftkv.admin.reporter import Hint
 from raftkv.client import Client
 from raftkv.errors import RaftkvError
 from raftkv.fs import attempts
@@ -29,7 +30,7 @@ from raftkv_cli.data.destination import EXISTS
 from raftkv_cli.data.loader import Loader, parts_of
 from raftkv_cli.data.records import Element, Record
 from raftkv_cli.data.report import Report
-from raftkv_cli.hints import Hint
+from raftkv_cli.hints import running_hint
 
 _DIRECTORY: Final = directory_key(ROOT)
 _BLOB: Final = blob_key(b"")
@@ -140,7 +141,7 @@ class FileSystemLoader:
             if found is not None and _is_equivalent(location, found, entry, exactly=self._replace):
                 continue
             if found is not None and found.is_directory and not entry.is_directory:
-                remove = Hint.REMOVE_DIRECTORY.line("PATH", url_db=self._db)
+                remove = running_hint(Hint.REMOVE_DIRECTORY, "PATH", url_db=self._db)
                 problems[location] = f"it is a directory in the cluster; remove that with `{remove}` to import the file"
             elif found is not None and not self._replace:
                 problems[location] = EXISTS

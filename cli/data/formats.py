@@ -9,6 +9,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import IO, Final
 
+from raftkv.admin.reporter import Hint
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
 from raftkv.text.files import detect_encoding
 from raftkv_cli.data.json_formats import read_consul, read_etcd, read_object
@@ -17,7 +18,7 @@ from raftkv_cli.data.json_stream import JsonStream
 from raftkv_cli.data.other_inputs import describe_content
 from raftkv_cli.data.rdb_file import SIGNATURE, read_rdb
 from raftkv_cli.data.records import BadFile, Item
-from raftkv_cli.hints import Hint
+from raftkv_cli.hints import running_hint
 
 _TEXT_READERS: Final[dict[str, Callable[[IO[str]], Iterator[Item]]]] = {
     "jsonl": read_lines,
@@ -40,7 +41,7 @@ def read_items(file: IO[bytes], form: str | None = None) -> Iterator[Item]:
         raise BadFile(description)
     if form == "rdb" and not is_rdb:
         raise BadFile(
-            f"it is not an RDB file, which begins with REDIS or VALKEY; `{Hint.IMPORT.line('FILE')}` reads the others"
+            f"it is not an RDB file, which begins with REDIS or VALKEY; `{running_hint(Hint.IMPORT, 'FILE')}` reads the others"
         )
     if is_rdb and form in (None, "rdb"):
         yield from read_rdb(file)
@@ -77,7 +78,7 @@ def _recognize(head: str) -> str:
     if not head.startswith("{"):
         raise BadFile(
             f"it begins with {head[0]!r}, so it is not JSON Lines, a JSON object, a Consul or etcd export, or an RDB "
-            f"file; if it has commands, `{Hint.SHELL.line()} < FILE` runs them",
+            f"file; if it has commands, `{running_hint(Hint.SHELL)} < FILE` runs them",
             1,
         )
     names = _first_names(head)

@@ -7,10 +7,9 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from raftkv import connect
+from raftkv.admin.cluster import Admin
 from raftkv.client import Client
 from raftkv.errors import RaftkvError
-from raftkv_cli.config.server_option import url_of
 from raftkv_cli.data.live import PAGE_KEYS
 
 LEFTOVER_ADVICE: Final = "they stay, so if they are from an earlier import, empty that database and import again"
@@ -23,11 +22,11 @@ def key_pages(client: Client[bytes]) -> Iterator[list[bytes]]:
         yield page
 
 
-def count_keys(server: str, databases: Iterable[int], timeout_s: float) -> int:
+def count_keys(admin: Admin, databases: Iterable[int], timeout_s: float) -> int:
     """Return the number of keys in `databases`, as far as the cluster answers and permits it."""
     count = 0
     with suppress(RaftkvError):
         for db in databases:
-            with connect(url_of(server), db=db, timeout=timeout_s) as client:
+            with admin.client(db=db, timeout_s=timeout_s) as client:
                 count += client.dbsize()
     return count

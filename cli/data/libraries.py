@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from raftkv import connect
+from raftkv.admin.cluster import Admin
 from raftkv.client import Client
 from raftkv.client.command import write
 from raftkv.client.replies import as_is
@@ -13,7 +13,6 @@ from raftkv.errors import RaftkvError
 from raftkv.kv import libraries
 from raftkv.kv.library_format import library_name
 from raftkv.kv.replies import CommandError
-from raftkv_cli.config.server_option import url_of
 from raftkv_cli.data.destination import EXISTS, KEY_ERRORS
 from raftkv_cli.data.report import Report, key_name
 from raftkv_cli.data.snapshot import Snapshot, keyspace_of
@@ -26,7 +25,9 @@ def sources_by_name(listing: Sequence[Any]) -> dict[bytes, bytes]:
     return {one[b"library_name"]: one[b"library_code"] for one in maps}
 
 
-def import_libraries(sources: Sequence[bytes], server: str, timeout_s: float, report: Report, *, replace: bool) -> None:
+def import_libraries(
+    sources: Sequence[bytes], admin: Admin, timeout_s: float, report: Report, *, replace: bool
+) -> None:
     """Load `sources` into every group. What fails is only reported, so that the keys are still imported."""
     wanted, failed = {}, {}
     for source in sources:
@@ -36,7 +37,7 @@ def import_libraries(sources: Sequence[bytes], server: str, timeout_s: float, re
             failed[source.partition(b"\n")[0].rpartition(b"=")[2].strip()] = error.failure.message
     if wanted:
         try:
-            with connect(url_of(server), db=0, timeout=timeout_s) as client:
+            with admin.client(db=0, timeout_s=timeout_s) as client:
                 for group in client.groups().values():
                     failed |= _load(group, wanted, replace)
         except RaftkvError as error:

@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from raftkv.admin.sharding.keys import revisions_of
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError
 from raftkv_cli.data.records import Element, Record
-from raftkv_cli.shards.keys import revisions_of
 
 PAGE_KEYS: Final = 1000
 """The most keys that a node examines for one SCAN."""

@@ -14,6 +14,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
+from raftkv.admin.sharding.keys import is_cross_slot, revisions_of
 from raftkv.client import Client
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv_cli.data.comparison import are_equal, is_equal
@@ -21,7 +22,6 @@ from raftkv_cli.data.destination import EXISTS, KEY_ERRORS, Destination, partial
 from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.data.report import Report, key_name
 from raftkv_cli.data.write_commands import Words, collection_commands, exec_command, set_command, whole_key_commands
-from raftkv_cli.shards.keys import is_cross_slot, revisions_of
 
 
 class Loader:

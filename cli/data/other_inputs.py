@@ -8,9 +8,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from raftkv.admin.reporter import Hint
 from raftkv.backup.manifest import MANIFEST_FILE
 from raftkv.backup.pages import DATA_FILE
-from raftkv_cli.hints import Hint
+from raftkv_cli.hints import running_hint
 
 ADDRESS: Final = re.compile(r"(([\w.-]+|\[[0-9a-fA-F:]+\])?:\d{4,5}(/\d+)?(,|$))+")
 """HOST:PORT, or a list of them. A shorter number is more often the minutes of a time in a file's name."""
@@ -18,8 +19,10 @@ URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 
 _RESTORE: Final = "`raftkv backup restore DIRECTORY` restores it"
 _SIGNATURES: Final[dict[bytes, Callable[[], str]]] = {
-    rb"\x28\xb5\x2f\xfd": lambda: f"it is compressed with Zstandard; run `zstd -dc FILE | {Hint.IMPORT.line('-')}`",
-    rb"\x04\x22\x4d\x18": lambda: f"it is compressed with LZ4; run `lz4 -dc FILE | {Hint.IMPORT.line('-')}`",
+    rb"\x28\xb5\x2f\xfd": lambda: (
+        f"it is compressed with Zstandard; run `zstd -dc FILE | {running_hint(Hint.IMPORT, '-')}`"
+    ),
+    rb"\x04\x22\x4d\x18": lambda: f"it is compressed with LZ4; run `lz4 -dc FILE | {running_hint(Hint.IMPORT, '-')}`",
     rb"PK\x03\x04": lambda: "it is a ZIP archive; extract it with `unzip`, and import the file in it",
     rb"meta\.json\0.{247}ustar": lambda: "it is a snapshot of Consul; import the output of `consul kv export`",
     rb".{257}ustar(  )?\0": lambda: "it is a tar archive; extract it with `tar -xf`, and import the file in it",
@@ -27,7 +30,7 @@ _SIGNATURES: Final[dict[bytes, Callable[[], str]]] = {
         "it is a database of etcd; import the output of `etcdctl get --prefix '' -w json`"
     ),
     rb"\*\d+\r?\n\$\d+\r?\n|#TS:\d+\r\n": lambda: (
-        f"it has Redis commands, which `{Hint.SHELL.line()} < FILE` runs. If it is an append-only file, {from_redis()}"
+        f"it has Redis commands, which `{running_hint(Hint.SHELL)} < FILE` runs. If it is an append-only file, {from_redis()}"
     ),
     rb"file .{1,300} seq \d+ type [bhi]": lambda: (
         f"it is the manifest of Redis's append-only directory; {_append_only()}"
@@ -46,16 +49,16 @@ _SIGNATURES: Final[dict[bytes, Callable[[], str]]] = {
 
 def from_redis() -> str:
     """Return the advice for a file of Redis that lacks data or cannot be replayed."""
-    return f"run `{Hint.IMPORT_REDIS.line('URL')}` while Redis is running, or import the file of `redis-cli --rdb FILE`"
+    return f"run `{running_hint(Hint.IMPORT_REDIS, 'URL')}` while Redis is running, or import the file of `redis-cli --rdb FILE`"
 
 
 def use_server() -> str:
     """Return the advice for an RDB file that only its server can read."""
-    return f"load the file into its server, and import from that with `{Hint.IMPORT_REDIS.line('URL')}`"
+    return f"load the file into its server, and import from that with `{running_hint(Hint.IMPORT_REDIS, 'URL')}`"
 
 
 def _from_cluster() -> str:
-    return f"to copy the keys of a cluster, run `raftkv export --server SOURCE | {Hint.IMPORT.line('-')}`"
+    return f"to copy the keys of a cluster, run `raftkv export --server SOURCE | {running_hint(Hint.IMPORT, '-')}`"
 
 
 def _append_only() -> str:
@@ -74,12 +77,12 @@ def describe_address(name: str) -> str | None:
     if url := URL.match(name):
         scheme = url[1].lower()
         if scheme in ("redis", "rediss", "valkey", "valkeys"):
-            return f"FILE is the URL of a Redis server; `{Hint.IMPORT_REDIS.line('URL')}` copies its keys"
+            return f"FILE is the URL of a Redis server; `{running_hint(Hint.IMPORT_REDIS, 'URL')}` copies its keys"
         if scheme in ("raftkv", "raftkvs"):
             return f"FILE is the URL of a cluster; {_from_cluster()}. --server names the cluster to import into"
-        return f"FILE is a URL; download it, or pipe it into `{Hint.IMPORT.line('-')}`. If it is a backup, {_RESTORE}"
+        return f"FILE is a URL; download it, or pipe it into `{running_hint(Hint.IMPORT, '-')}`. If it is a backup, {_RESTORE}"
     if ADDRESS.fullmatch(name.rpartition("@")[2]):
-        command = Hint.IMPORT_REDIS.line("HOST:PORT")
+        command = running_hint(Hint.IMPORT_REDIS, "HOST:PORT")
         return f"FILE is the address of a server; `{command}` copies Redis, and {_from_cluster()}"
     return None
 

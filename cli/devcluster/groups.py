@@ -8,13 +8,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding.groups import FoundGroup, find_groups
+from raftkv.admin.sharding.split import await_standbys, run_split
+from raftkv.admin.sharding.steps import await_outcome, enable_sharding, state_of
 from raftkv.errors import Unavailable, Uncertain
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.devcluster.processes import NodeSpec
 from raftkv_cli.devcluster.registry import running_node
-from raftkv_cli.shards.groups import FoundGroup, find_groups
-from raftkv_cli.shards.split import await_standbys, run_split
-from raftkv_cli.shards.steps import await_outcome, enable_sharding, state_of
 
 _TIMEOUT_S: Final = 120.0
 _PAUSE_S: Final = 60.0
@@ -36,8 +37,8 @@ def equal_splits(groups: int) -> list[range]:
 
 def form_groups(specs: list[NodeSpec]) -> list[FoundGroup]:
     """Make the splits that the running nodes `specs` still lack. Return the groups once these nodes have leaders."""
-    home = running_node(specs[0], 0).with_login(",".join(spec.client for spec in specs if not spec.group))
-    await_outcome("the home group to start", lambda: not state_of(home).state.defers_writes, _TIMEOUT_S)
+    home = Admin(running_node(specs[0], 0).with_login(",".join(spec.client for spec in specs if not spec.group)))
+    await_outcome(home, "the home group to start", lambda: not state_of(home).state.defers_writes, _TIMEOUT_S)
     owned = state_of(home).state.slots
     splits = {
         slots: [spec.name for spec in specs if spec.group == number]
@@ -45,17 +46,17 @@ def form_groups(specs: list[NodeSpec]) -> list[FoundGroup]:
         if slots[0] in owned
     }
     try:
-        await_standbys(home, [name for names in splits.values() for name in names], _TIMEOUT_S, lambda text: None)
+        await_standbys(home, [name for names in splits.values() for name in names], _TIMEOUT_S)
     except Unavailable as error:
         raise Unavailable(f"{error}. If the first start was interrupted, delete that node's directory") from error
     for slots, names in splits.items():
         enable_sharding(home)
-        run_split(home, names, slots, _PAUSE_S, lambda text: None)
+        run_split(home, names, slots, _PAUSE_S)
 
     def have_leaders() -> list[FoundGroup] | None:
         groups = find_groups(home)
         return groups if sum(one.leader is not None for one in groups) > specs[-1].group else None
 
     with suppress(Uncertain):  # the table shows which group is down
-        return await_outcome("all groups to have leaders", have_leaders)
+        return await_outcome(home, "all groups to have leaders", have_leaders)
     return find_groups(home)

@@ -10,12 +10,12 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
+from raftkv.admin.cluster import MAX_CAUGHT_UP_LAG, Admin
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import Refused, ReplyError, Unavailable, Uncertain
 from raftkv_cli.devcluster.registry import ask_to_restart, ask_to_revive, cluster_command, is_supervised, read_state
 from raftkv_cli.polling import Result, WaitTimeout, wait_until
-from raftkv_cli.queries import MAX_CAUGHT_UP_LAG, ask, leader_status
 
 STEP_SECONDS: Final = 60.0
 """How long a restarted node may take to catch up."""
@@ -155,7 +155,7 @@ class Restart:
             now = self._healthy_status()
             return now.leader if now is not None and now.leader != leader.name else None
 
-        ask(self._with_login(leader.client or ""), "RAFTKV.TRANSFER")
+        Admin(self._with_login(leader.client or "")).ask("RAFTKV.TRANSFER")
         self._report(
             f"{leader.name} transferred leadership to {self._wait(f'a leader other than {leader.name}', other)}"
         )
@@ -163,7 +163,7 @@ class Restart:
     def _healthy_status(self) -> ClusterStatus | None:
         """Return the leader's status if there is a leader and all nodes are healthy and caught up; otherwise None."""
         try:
-            seen = leader_status(self._with_login(self._servers))
+            seen = Admin(self._with_login(self._servers)).leader_status()
         except (Unavailable, Unreachable, ReplyError):
             return None
         healthy = {

@@ -21,6 +21,7 @@ from typing import Final
 import click
 import msgspec
 
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
 from raftkv.errors import InvalidSettings, RaftkvError, ReplyError, Unavailable
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes, NodeSpec
@@ -34,7 +35,6 @@ from raftkv_cli.devcluster.registry import (
     write_state,
 )
 from raftkv_cli.polling import Result
-from raftkv_cli.queries import leader_status
 
 _POLL_S: Final = 0.2
 _ROUTINE_LINE: Final = re.compile(
@@ -210,7 +210,7 @@ def _leader_without(nodes: Nodes, name: str) -> str | None:
     if not others:
         return None
     try:
-        seen = leader_status(running_node(nodes.spec(name), 0).with_login(",".join(others)))
+        seen = Admin(running_node(nodes.spec(name), 0).with_login(",".join(others))).leader_status()
     except (Unavailable, Unreachable, ReplyError, InvalidSettings):
         return None
     peers = [node.peer for group in (seen.shards.groups if seen.shards else ()) for node in group.nodes]

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from raftkv.admin.cluster import Admin
 from raftkv.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
 from raftkv_cli.config.server_option import open_client, server_option, timeout_option
@@ -57,14 +58,16 @@ def connection_options(function: _Function) -> _Function:
 
 
 @contextmanager
-def _open(server: str, timeout: float | None, checkpoint: str | None = None) -> Iterator[FileSystem]:
+def _open(admin: Admin, timeout: float | None, checkpoint: str | None = None) -> Iterator[FileSystem]:
     if find_spec("fsspec") is None:
         raise click.ClickException("the file system needs fsspec: pip install fsspec")
     from raftkv.fs import FileSystem
 
-    with open_client(server, timeout) as client:
+    with open_client(admin, timeout) as client:
         try:
-            yield FileSystem(client if "spread=" in server else client.spreading("round-robin"), checkpoint=checkpoint)
+            yield FileSystem(
+                client if "spread=" in admin.servers else client.spreading("round-robin"), checkpoint=checkpoint
+            )
         except OSError as error:
             if error.filename is None or error.errno == errno.EPIPE:
                 raise

@@ -8,21 +8,26 @@ from collections.abc import Iterable
 
 import msgspec
 
+from raftkv.admin.rewind.outcomes import SHOWN
+from raftkv.admin.sharding.groups import FoundGroup
 from raftkv.history.moments import shown
 from raftkv.history.protocol import Gap, Item, Place, Write
 from raftkv.history.selection import FILE_MARKERS, file_name
-from raftkv_cli.history.report import SHOWN, as_text
+from raftkv_cli.history.report import as_text
 from raftkv_cli.output import print_json, print_line
 
 
-def print_writes(items: Iterable[Item], as_json: bool, group: str = "") -> None:
+def print_writes(items: Iterable[Item], group: FoundGroup | None, *, as_json: bool) -> None:
     """Print each write, and a note for each gap. In JSON, each write names the `group` of a sharded cluster."""
+    if group and not as_json:
+        print_line(f"{group.title}:")
     table = WriteTable(shutil.get_terminal_size().columns if sys.stdout.isatty() else None)
     for item in items:
         if isinstance(item, Gap):
             print_line(f"note: some writes up to {item.until} ({shown(item.time_ms)}) are not known", err=True)
         elif isinstance(item, Write) and as_json:
-            when = ({"group": group} if group else {}) | {"position": str(item.place), "time": shown(item.time_ms)}
+            when = {"group": group.name} if group else {}
+            when |= {"position": str(item.place), "time": shown(item.time_ms)}
             what = {"db": item.database, "command": item.command, "keys": as_text(item.keys)}
             print_json(when | what | ({"arguments": as_text(item.arguments)} if item.arguments else {}), one_line=True)
         elif isinstance(item, Write):

@@ -5,38 +5,30 @@ from __future__ import annotations
 import tempfile
 import textwrap
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from itertools import islice, takewhile
-from typing import Any, Final, cast
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, Final
 
 import click
 from msgspec.structs import asdict
 
+from raftkv.admin.rewind.fetch import Spool
+from raftkv.admin.rewind.outcomes import FINAL_REASONS, NO_ELEMENTS, SHOWN, Outcomes
 from raftkv.history.moments import shown
 from raftkv.history.protocol import (
-    EXPIRED,
     REMOVED,
     REPLACE_ADVICE,
     REPLACE_FILE_ADVICE,
     Elements,
-    Found,
     KeyChange,
     Place,
-    Strings,
 )
-from raftkv_cli.history.fetch import Spool
 from raftkv_cli.output import json_text, print_line
 
-SHOWN: Final = 50
-"""How many changes of each sort `rewind` prints, and how many keys of one write `history` does, without --json."""
-
 _EXAMPLES: Final = 3
-_CHANGING: Final = "create", "replace", "delete"
 _WIDTH: Final = 80
 _INDENT: Final = " " * 9
 _IN_MEMORY_BYTES: Final = 8 << 20
-_FINAL_REASONS: Final = EXPIRED, REMOVED
-_NO_ELEMENTS: Final = Elements()
 
 
 def as_text(value: object) -> Any:
@@ -48,30 +40,14 @@ def as_text(value: object) -> Any:
     return value.decode(errors="backslashreplace") if isinstance(value, bytes) else value
 
 
-class Report:
-    """The outcome of each item of `plan`, or unless `applied`, what it would be. Close it after use."""
+class Report(Outcomes):
+    """Lists the outcomes. Close it after use."""
 
     def __init__(self, plan: Spool, *, applied: bool, as_json: bool = False) -> None:
-        self.moments = cast("list[Found]", [*takewhile(lambda item: isinstance(item, Found), plan)])
-        """One for each group."""
-        self.found = self.moments[0]
-        self.groups = [found.group for found in self.moments if found.group]
-        self.applied = applied
-        self.is_complete = True
-        """Whether everything that was added is back."""
+        super().__init__(plan, applied=applied)
         self.replaceable: list[KeyChange] = []
         """The first few keys that were left alone, and that --replace would put back."""
-        self._changed: list[KeyChange] = []
-        self._kept_removals = False
         self._as_json = as_json
-        self.begin: Callable[[int], None] = lambda number: None
-        """Notes that a step of a list is about to be sent."""
-        self.was_begun: Callable[[int], bool] = lambda number: False
-        """Returns whether an earlier run may have sent it."""
-        self.finish: Callable[[int], None] = lambda number: None
-        """Notes that an item of the plan is not to be repeated. One with a problem is, so that it is reported again."""
-        self._counts = Counter(dict.fromkeys(("create", "replace", "delete", "keep", "skip", "left"), 0))
-        self._elements = Counter(asdict(_NO_ELEMENTS))
         self._lines: dict[str, list[str]] = {"create": [], "replace": [], "expired": [], "problem": []}
         self._shown = Counter[str]()
         self._json = tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES, "w+", encoding="utf-8")  # noqa: SIM115
@@ -80,37 +56,13 @@ class Report:
         """Delete the temporary file."""
         self._json.close()
 
-    def add_strings(self, number: int, strings: Strings, problems: Mapping[bytes, str]) -> None:
-        """Finish `strings`, of which those with `problems` were not created."""
-        if not problems:
-            self.finish(number)
-        listed = strings.keys if self._as_json or self._shown["create"] < SHOWN else [*problems]
-        self._counts["create"] += len(strings.keys) - len(listed)
-        for key in listed:
-            self.add(None, KeyChange(strings.database, key, "string", "create"), problems.get(key, ""))
+    def _lists_created_keys(self) -> bool:
+        return self._as_json or self._shown["create"] < SHOWN
 
-    def add(self, number: int | None, change: KeyChange, problem: str) -> None:
-        """Add `change`, which was not made if it has a `problem`. `number` is its item, if it has one of its own."""
-        if number is not None and not (problem or change.elements.left) and change.reason in ("", *_FINAL_REASONS):
-            self.finish(number)
-        action, reason = "left" if problem else change.action, problem or change.reason
-        elements = _NO_ELEMENTS if problem else change.elements
-        if elements != _NO_ELEMENTS:
-            self._elements.update(asdict(elements))
-        if elements.kept and (action == "keep" or change.kind not in ("list", "stream")):
-            self._kept_removals = True
-        if action == "keep":
-            self._counts[action] += not elements.kept
-            return
-        if elements.left:
-            reason = f"some elements have been written since; {REPLACE_ADVICE}"
-        self._counts[action] += 1
-        if action in _CHANGING and len(self._changed) < SHOWN:
-            self._changed.append(change)
-        self.is_complete &= reason in ("", *_FINAL_REASONS)
+    def _list(self, action: str, change: KeyChange, elements: Elements, reason: str) -> None:
         if self._as_json:
             fields = {"action": action, "db": change.database, "type": change.kind, "key": as_text(change.key)}
-            more = {} if elements == _NO_ELEMENTS else {"elements": asdict(elements)}
+            more = {} if elements == NO_ELEMENTS else {"elements": asdict(elements)}
             self._json.write(json_text(fields | {"reason": reason} | more, one_line=True) + "\n")
             return
         sort = _sort_of(action, reason)
@@ -135,16 +87,6 @@ class Report:
         for lines in (*self._lines.values(), self._summary(undone)):
             for line in lines:
                 print_line(line)
-
-    @property
-    def has_changes(self) -> bool:
-        """Whether anything is created, replaced or deleted."""
-        return any(self._counts[action] for action in _CHANGING)
-
-    def changed_keys(self) -> list[KeyChange]:
-        """Return every key that is created, replaced or deleted, or none if there are more than `SHOWN`."""
-        count = sum(self._counts[action] for action in _CHANGING)
-        return self._changed if count == len(self._changed) else []
 
     def _print_json(self) -> None:
         moments = {
@@ -181,7 +123,7 @@ class Report:
 
 def _sort_of(action: str, reason: str) -> str:
     """Return the section of the table for a change."""
-    if reason in _FINAL_REASONS:
+    if reason in FINAL_REASONS:
         return "expired"
     if reason:
         return "problem"

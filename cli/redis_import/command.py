@@ -12,13 +12,14 @@ from typing import Final
 
 import click
 
-from raftkv import connect
+from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding.groups import find_groups, require_serving
 from raftkv.client.direct import Unreachable
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Settings
 from raftkv.errors import InvalidSettings, RaftkvError, ReplyError
 from raftkv.text.passwords import read_password
 from raftkv.text.terminal import printable
-from raftkv_cli.config.server_option import client_settings, server_option, url_of, with_hint
+from raftkv_cli.config.server_option import server_option, with_hint
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
 from raftkv_cli.data.database_loader import DatabaseLoader
@@ -33,7 +34,6 @@ from raftkv_cli.redis_import.copier import Copier
 from raftkv_cli.redis_import.follow.run import follow_source
 from raftkv_cli.redis_import.notes import leftover_notes, notes_after, notes_before, read_info
 from raftkv_cli.redis_import.source import Source, parse_source_url
-from raftkv_cli.shards.groups import find_groups, require_serving
 
 _FILE: Final = UserPath(dir_okay=False)
 _MAX_CLOCK_DIFFERENCE_S: Final = 60
@@ -76,7 +76,7 @@ def redis(
     source_user: str | None,
     source_password_file: Path | None,
     timeout: float,
-    server: str,
+    admin: Admin,
     as_json: bool,
     **tls: Path | None,
 ) -> None:
@@ -99,42 +99,42 @@ def redis(
             raise InvalidSettings(f"{url} is a file, and --follow is for a server")
         if source_user or source_password_file or any(tls.values()):
             raise InvalidSettings(f"{url} is a file, and the --source options are for a server")
-        import_file(url, "rdb", server, db=db, replace=replace, timeout_s=timeout, as_json=as_json)
+        import_file(url, "rdb", admin, db=db, replace=replace, timeout_s=timeout, as_json=as_json)
     password = read_password(source_password_file, what="--source-password-file") if source_password_file else None
     tls_files = [tls[f"source_tls_{name}"] for name in ("ca", "cert", "key")]
     settings, only = parse_source_url(url, source_user, password, tls_files)
-    target = db if db is not None else client_settings(server).db or None
+    target = db if db is not None else admin.settings.db or None
     if follow and (replace or only is not None or target is not None):
         raise InvalidSettings("--follow copies all databases into an empty cluster; omit --replace, --db and any /DB")
     if target is not None and only is None:
         raise InvalidSettings(f"to copy into database {target}, name one database of the source: end URL with /0")
     with _open_source(settings, timeout) as source:
-        with with_hint(server), connect(url_of(server)) as client:
+        with with_hint(admin), admin.client() as client:
             replies = Destination(client).pipeline([("PING",), ("TIME",)])
             clock_difference_s = _check_clocks(source.optional("TIME"), replies)
         if not (only if target is None else target):
-            require_serving(find_groups(server), "nothing was imported")
+            require_serving(find_groups(admin), "nothing was imported")
         if follow:
-            summary = follow_source(settings, server, timeout, clock_difference_s, as_json=as_json)
+            summary = follow_source(settings, admin, timeout, clock_difference_s, as_json=as_json)
         else:
-            summary = _copy(source, server, only, target, timeout, replace=replace)
+            summary = _copy(source, admin, only, target, timeout, replace=replace)
     print_summary(summary, as_json)
     sys.exit(1 if summary.problems else 0)
 
 
 def _copy(
-    source: Source, server: str, only: int | None, target: int | None, timeout_s: float, *, replace: bool
+    source: Source, admin: Admin, only: int | None, target: int | None, timeout_s: float, *, replace: bool
 ) -> Summary:
     """Copy the database `only` into `target`, or by default each into that of the same number."""
     databases = _choose_databases(source, only)
     info = read_info(source)
     print_notes(notes_before(info))
-    _note_leftovers(source, server, only, target, timeout_s)
+    _note_leftovers(source, admin, only, target, timeout_s)
     with interrupt_on_sigterm(), progress_bar("importing") as progress:
         report = Report(sum(databases.values()), progress)
         _report_other_content(source, report)
         libraries = source.libraries(source.optional("FUNCTION", "LIST") or ())
-        import_libraries([*libraries.values()], server, timeout_s, report, replace=replace)
+        import_libraries([*libraries.values()], admin, timeout_s, report, replace=replace)
         for number, keys in databases.items():
             if target is None and number >= DATABASES:
                 report.summary.failed += keys
@@ -143,7 +143,7 @@ def _copy(
                 continue
             report.database = number
             into = number if target is None else target
-            with explain_stop(report.summary), connect(url_of(server), db=into, timeout=timeout_s) as client:
+            with explain_stop(report.summary), admin.client(db=into, timeout_s=timeout_s) as client:
                 if number:
                     source.call("SELECT", number)
                 files = DatabaseLoader(client, into, report, replace=replace)
@@ -200,12 +200,12 @@ def _choose_databases(source: Source, only: int | None) -> dict[int, int]:
     return {only: found.get(only, 0)}
 
 
-def _note_leftovers(source: Source, server: str, only: int | None, target: int | None, timeout_s: float) -> None:
+def _note_leftovers(source: Source, admin: Admin, only: int | None, target: int | None, timeout_s: float) -> None:
     with suppress(RaftkvError):  # an unavailable cluster must not cost a timeout for each database
         for number in range(DATABASES) if only is None else [only]:
             into = number if target is None else target
             if into < DATABASES:
-                with connect(url_of(server), db=into, timeout=timeout_s) as client:
+                with admin.client(db=into, timeout_s=timeout_s) as client:
                     print_notes(leftover_notes(source, number, client, into))
 
 

@@ -1,19 +1,10 @@
-"""`raftkv shard`, and what other commands need to cover every group of a sharded cluster.
+"""`raftkv shard`, and the options and tables for sharded clusters. `raftkv.admin.sharding` does the work.
 
 ::
 
     commands  the subcommands of `raftkv shard`
-    groups    finds all groups from any node, and lists them
-    steps     has a group's leader log a step, and waits for it
-    impact    what `enable` would break in this cluster
-    add       takes running nodes through all steps to a new group
-    usage     estimates a group's data by slot, and finds the boundary that halves it
-    plan      shows a split's plan, and finds the harm that it would do
-    split     starts a split, and follows it
-    resume    gathers the groups' states, and carries out the plan of `raftkv.shards.resume`
-    recreate  builds an empty replacement for a lost group
     option    --group, for the commands that act on one group
-    copies    reads each slot once, for backups and exports
-    backups   the directory with a backup of each group
-    keys      requests and temporary names that stay within a slot
+    display   prints the groups
+    previews  prints what enabling sharding or a split would do
+    backups   prints the backups of all groups
 """

@@ -1,73 +1,10 @@
-"""The backup of a sharded cluster: a directory with an ordinary backup for each group, under the group's name."""
+"""Prints the backups of all groups of a sharded cluster."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
-from contextlib import suppress
-from typing import Final
-
-from raftkv.backup.archive import delete_backup, read_manifest
-from raftkv.backup.location import Location, reported
-from raftkv.backup.manifest import MANIFEST_FILE, Manifest, Source
-from raftkv.errors import BackupError, Unavailable
-from raftkv.slots import HOME
+from raftkv.admin.sharding.copies import slots_in
+from raftkv.backup.manifest import Manifest
 from raftkv_cli.output import print_line, print_table
-from raftkv_cli.shards.copies import Check, copy_groups, slots_in
-
-_CHILD_NAME: Final = re.compile(r"g[0-9a-f]{8}")
-
-
-def is_part(source: Source) -> bool:
-    """Return whether a state is less than its whole cluster."""
-    return source.shards is not None and [*source.shards.slots] != [source.shards.group]
-
-
-def back_up_groups(
-    servers: str, location: Location, take: Callable[[str, Callable[[Source], Location]], Manifest]
-) -> dict[Location, Manifest]:
-    """Back up all groups, or leave nothing. A cluster of one group goes to `location` itself.
-
-    `take` backs up some servers, to the place that its second argument returns.
-    """
-    made: dict[Location, Manifest] = {}
-
-    def copy(nodes: str, check: Check) -> Source:
-        def place(source: Source) -> Location:
-            check(source)
-            return location.child(source.shards.group) if source.shards and is_part(source) else location
-
-        manifest = take(nodes, place)
-        made[place(manifest.source)] = manifest
-        return manifest.source
-
-    try:
-        copy_groups(servers, copy)
-    except BaseException as error:
-        for place in made:
-            with suppress(BackupError):
-                delete_backup(place)
-        if made and isinstance(error, Unavailable):
-            raise Unavailable(f"{error}. No backup was kept; --group NAME backs up a single group") from error
-        raise
-    return made
-
-
-def group_backups(location: Location) -> list[Location]:
-    """Return the backups of the groups in `location`; none if it is not the backup of a sharded cluster."""
-    with suppress(BackupError), reported(location, "read"):  # reading it as one backup reports the problem
-        if MANIFEST_FILE not in (names := location.names()):
-            return [location.child(name) for name in sorted(names, reverse=True) if _is_group(location, name)]
-    return []
-
-
-def _is_group(location: Location, name: str) -> bool:
-    """Return whether the entry `name` is a group's backup, even a corrupt one. Any directory may be called home."""
-    if name == HOME:
-        with suppress(BackupError):
-            return is_part(read_manifest(location.child(name)).manifest.source)
-        return any(map(_CHILD_NAME.fullmatch, location.names()))
-    return _CHILD_NAME.fullmatch(name) is not None
 
 
 def print_backups(manifests: list[Manifest]) -> None:

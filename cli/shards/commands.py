@@ -11,6 +11,16 @@ from typing import Any, TypeVar
 import click
 from msgspec.structs import asdict
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.reporter import Hint
+from raftkv.admin.sharding.add import Addition
+from raftkv.admin.sharding.groups import at_group, group_named, require_groups
+from raftkv.admin.sharding.impact import preview_enable
+from raftkv.admin.sharding.plan import HAZARDS, Plan, hazards_of
+from raftkv.admin.sharding.resume import Resumption
+from raftkv.admin.sharding.split import await_standbys, divide, parent_of, run_split
+from raftkv.admin.sharding.steps import enable_sharding, state_of, take_step
+from raftkv.admin.sharding.usage import measure
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.kv.shards.state import ranges_of
 from raftkv.server.settings import Address
@@ -19,17 +29,10 @@ from raftkv.slots import SLOTS
 from raftkv_cli.config.options import AddressType, NameType
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
-from raftkv_cli.hints import Hint
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
-from raftkv_cli.shards.add import Addition
-from raftkv_cli.shards.groups import group_named, print_groups, require_groups
-from raftkv_cli.shards.impact import preview_enable
+from raftkv_cli.shards.display import print_groups
 from raftkv_cli.shards.option import group_option
-from raftkv_cli.shards.plan import HAZARDS, Plan, hazards_of, print_plan
-from raftkv_cli.shards.resume import Resumption
-from raftkv_cli.shards.split import await_standbys, divide, parent_of, run_split
-from raftkv_cli.shards.steps import enable_sharding, state_of, take_step
-from raftkv_cli.shards.usage import measure
+from raftkv_cli.shards.previews import print_impact, print_plan
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
@@ -57,28 +60,30 @@ def _confirm(question: str, yes: bool) -> None:
 @shard.command()
 @server_option
 @yes_option
-def enable(server: str, yes: bool) -> None:
+def enable(admin: Admin, yes: bool) -> None:
     """Make the cluster the first group of a sharded cluster.
 
     Database 0 then follows the rules of Redis Cluster. The command first shows which of the cluster's connections and
     commands that affects. It refuses if a member is embedded in a program, or if a Machine or SyncObj in database 0 has
     no hash tag in its name.
     """
-    if state_of(server).stored is not None:
+    if state_of(admin).stored is not None:
         print_paragraph("sharding is already enabled")
         return
-    preview_enable(server)
+    print_impact(preview_enable(admin))
     _confirm("Enable sharding?", yes)
-    enable_sharding(server)
-    print_paragraph(f"sharding is enabled; `{Hint.SHARD_DISABLE.line()}` undoes that until the first split")
+    enable_sharding(admin)
+    print_paragraph(
+        f"sharding is enabled; `{admin.reporter.hint(Hint.SHARD_DISABLE)}` undoes that until the first split"
+    )
 
 
 @shard.command()
 @server_option
-def disable(server: str) -> None:
+def disable(admin: Admin) -> None:
     """Undo `enable`, before the first split."""
-    if state_of(server).stored is not None:
-        take_step(server, "DISABLE", until=lambda now: now.stored is None)
+    if state_of(admin).stored is not None:
+        take_step(admin, "DISABLE", until=lambda now: now.stored is None)
     print_paragraph("sharding is disabled")
 
 
@@ -137,7 +142,7 @@ def add(
     pause: float,
     timeout: float,
     group: str | None,
-    server: str,
+    admin: Admin,
     yes: bool,
     **ignored: bool,
 ) -> None:
@@ -152,9 +157,13 @@ def add(
     """
     if len({*names}) < len(names):
         raise InvalidSettings("a node is named twice")
-    addition = Addition(server, names, pause, timeout, {name for name, is_set in ignored.items() if is_set})
+    addition = Addition(admin, names, pause, timeout, {name for name, is_set in ignored.items() if is_set})
     if not addition.finish_earlier_run():
         plan = addition.plan(group, slots)
+        if plan.parent.status and plan.parent.status.shards is None:
+            print_impact(preview_enable(admin))
+        print_plan(plan, pause)
+        addition.review(plan)
         _confirm("Add the group?", yes)
         addition.carry_out(plan)
 
@@ -165,7 +174,13 @@ def add(
 @server_option
 @yes_option
 def split(
-    names: tuple[str, ...], slots: range | None, pause: float, timeout: float, group: str | None, server: str, yes: bool
+    names: tuple[str, ...],
+    slots: range | None,
+    pause: float,
+    timeout: float,
+    group: str | None,
+    admin: Admin,
+    yes: bool,
 ) -> None:
     """Turn standbys into a new group, with part of the slots.
 
@@ -176,29 +191,29 @@ def split(
     """
     if len({*names}) < len(names):
         raise InvalidSettings("a node is named twice")
-    groups = require_groups(server)
+    groups = require_groups(admin)
     parent = parent_of(groups if group is None else [group_named(groups, group)], names)
     kept, moved = divide(parent, slots)
     nodes = [node for node in (parent.status.nodes if parent.status else ()) if node.name in names]
-    plan = Plan(parent, nodes, kept, moved, measure(server, parent))
+    plan = Plan(parent, nodes, kept, moved, measure(admin, parent))
     print_plan(plan, pause)
-    for hazard in hazards_of(plan, server):
+    for hazard in hazards_of(plan, admin):
         print_paragraph(f"{'warning' if hazard.name else 'note'}: {hazard.text}")
     _confirm("Split the group?", yes)
-    await_standbys(parent.servers(server), names, timeout, print_paragraph)
-    run_split(parent.servers(server), names, moved, pause, print_paragraph)
+    await_standbys(at_group(admin, parent), names, timeout)
+    run_split(at_group(admin, parent), names, moved, pause)
 
 
 @shard.command(name="list")
 @server_option
 @json_option
-def list_groups(server: str, as_json: bool) -> None:
+def list_groups(admin: Admin, as_json: bool) -> None:
     """List the groups and their slots.
 
     CLIENT is the leader's address. STATE is serving, splitting (writes wait), sweeping (it serves, and deletes the keys
     of another group), waiting (for its slots), suspended (until `raftkv shard resume`), no leader, or unreachable.
     """
-    groups = require_groups(server)
+    groups = require_groups(admin)
     if as_json:
         print_json([{field: value for field, value in asdict(one).items() if field != "status"} for one in groups])
     else:
@@ -214,14 +229,14 @@ def list_groups(server: str, as_json: bool) -> None:
 )
 @server_option
 @yes_option
-def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
+def resume(without: tuple[str, ...], admin: Admin, yes: bool) -> None:
     """Reconnect the groups after a restore, a forced recovery or a change of addresses.
 
     A restored group may have forgotten a split, so every group must be running. List one node of each in --server: a group
     that no other remembers cannot be found otherwise, and its slots would have two owners. A group that has served
     keeps its slots. The command can be repeated.
     """
-    found = Resumption(server)
+    found = Resumption(admin)
     if not any(one.stored for one in found.states.values()):
         raise InvalidRequest("sharding is not enabled here; if the cluster has other groups, add them to --server")
     plan = plan_resume(found.states, without)
@@ -234,7 +249,9 @@ def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
     rows = [(name, f"{slots[0]}-{slots[-1]}", actions.get(name, "keeps serving")) for name, slots in ranges]
     print_table(("group", "slots", "plan"), [*rows, *((name, None, "stops") for name in plan.retire)])
     for name in plan.unserved:
-        command = Hint.SHARD_RECREATE.line(name, "--data-dir", "DIR", "--name", "NAME", "--peer", "HOST:PORT")
+        command = admin.reporter.hint(
+            Hint.SHARD_RECREATE, name, "--data-dir", "DIR", "--name", "NAME", "--peer", "HOST:PORT"
+        )
         print_paragraph(
             f"warning: no group will serve the slots of {name}. To get them back, restore that group, or its parent "
             f"from before the split, and run this command again. `{command}` serves them empty."
@@ -252,7 +269,7 @@ def resume(without: tuple[str, ...], server: str, yes: bool) -> None:
 @click.option("--peer", required=True, type=AddressType(), help="The address at which other nodes will reach it.")
 @server_option
 @yes_option
-def recreate(group: str, data_dir: Path, name: str, peer: Address, server: str, yes: bool) -> None:
+def recreate(group: str, data_dir: Path, name: str, peer: Address, admin: Admin, yes: bool) -> None:
     """Replace a group that is lost, with all its backups, by an empty one.
 
     Like `raftkv backup restore`, this fills the data directory of one node. The group keeps its name and its slots, and
@@ -260,21 +277,21 @@ def recreate(group: str, data_dir: Path, name: str, peer: Address, server: str, 
     nodes return with their data after that, they serve nothing.
     """
     # Imported here so that the other commands start without loading RocksDB.
+    from raftkv.admin.sharding.recreate import recreate_group
     from raftkv.backup.restore import Target
-    from raftkv_cli.shards.recreate import recreate_group
 
     if peer.host in ("0.0.0.0", "::"):  # noqa: S104 - compared, not bound
         raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")
-    groups = require_groups(server)
+    groups = require_groups(admin)
     lost = group_named(groups, group)
     if lost.leader is not None or any(node.is_trusted for node in (lost.status.nodes if lost.status else ())):
         raise InvalidRequest(f"{lost.title} still has a running node; without a quorum, see `raftkv recover --help`")
     if (survivor := next((one for one in groups if one.leader is not None), None)) is None:
         raise Unavailable("no other group has a leader; start or restore one first")
     _confirm(f"Give up all keys of {lost.title}?", yes)
-    recreate_group(lost.name, survivor, server, Target(data_dir=data_dir, name=name, peer_address=str(peer)))
+    recreate_group(lost.name, survivor, admin, Target(data_dir=data_dir, name=name, peer_address=str(peer)))
     print_paragraph(
-        f"{name} is the only voter of the empty {lost.title}. Start it, and run `{Hint.SHARD_RESUME.line()}` with a "
+        f"{name} is the only voter of the empty {lost.title}. Start it, and run `{admin.reporter.hint(Hint.SHARD_RESUME)}` with a "
         "node of each group. Then start its other nodes with empty directories, and restart the programs "
         "that use raftkv's client.",
         indent=0,

@@ -12,19 +12,13 @@ from collections.abc import Iterable, Sequence
 
 import click
 
+from raftkv.admin.cluster import Admin
+from raftkv.admin.servers import SERVER_HINT, client_settings
 from raftkv.client import Dedicated
 from raftkv.client.dedicated_protocol import subscribed
 from raftkv.client.replies import Answer
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
-from raftkv_cli.config.server_option import (
-    SERVER_HINT,
-    client_settings,
-    database_option,
-    server_option,
-    timeout_option,
-    with_failover,
-    with_hint,
-)
+from raftkv_cli.config.server_option import database_option, server_option, timeout_option, with_failover, with_hint
 from raftkv_cli.output import print_line, write_result
 from raftkv_cli.shell.arguments import ShellCommand
 from raftkv_cli.shell.batches import batches_of
@@ -245,7 +239,7 @@ def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
 @server_option
 @database_option
 @timeout_option
-def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float | None) -> None:
+def shell(command: tuple[bytes, ...], history: bool, admin: Admin, timeout: float | None) -> None:
     """Run Redis commands interactively, from standard input, or as COMMAND.
 
     The interactive shell has line editing, tab completion and history; type help for details.
@@ -262,11 +256,11 @@ def shell(command: tuple[bytes, ...], history: bool, server: str, timeout: float
     Options must come before COMMAND. To send an ARG that reads as an option, write -- before COMMAND.
     """
     if not command and sys.stdin.isatty():
-        server = with_failover(server)
-    connection = Dedicated(client_settings(server, timeout))
+        admin = with_failover(admin)
+    connection = Dedicated(client_settings(admin.servers, timeout))
     session = Shell(connection, pretty=sys.stdout.isatty())
     try:
-        with with_hint(server):
+        with with_hint(admin):
             if command:
                 sys.exit(0 if _run_one(session, command) else 1)
             if not (sys.stdin.isatty() and sys.stdout.isatty()):

@@ -24,5 +24,5 @@ queries    runs the requests of clients, each in a thread
 keeper     connects the archive and the queries to a running node
 =========  ======================================================================
 
-`raftkv_cli.history` sends the commands of a rewind.
+`raftkv.admin.rewind` sends the commands of a rewind.
 """

@@ -9,11 +9,11 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 import raftkv
+from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.checks import CHECKS
+from raftkv.admin.diagnosis.survey import Survey
 from raftkv.codec.status import ClusterStatus, Listener, NodeReport, NodeStatus
-from raftkv_cli.diagnosis.checks import CHECKS
-from raftkv_cli.diagnosis.survey import Survey
 from raftkv_cli.main import main
-from raftkv_cli.queries import cluster_status
 from tests.cli.fake_node import FakeNode, bulk
 
 NOW_S = 1_000_000_000
@@ -135,7 +135,7 @@ def test_a_real_node_reports_what_the_checks_need(tmp_path, own_logging):
         client, peer = (f"127.0.0.1:{free.getsockname()[1]}" for free in (one, other))
     with raftkv.Node(tmp_path / "data", client=client, peer=peer, backup_to=tmp_path / "backups") as node:
         node.client.set("a", "1")
-        report = cluster_status(client).report
+        report = Admin(client).status().report
         result = CliRunner().invoke(main, ["doctor", "--json", "--server", client])
     assert [(one.name, one.exposed) for one in report.listeners] == [("client", False), ("peer", False)]
     assert report.disk_free_bytes > 0

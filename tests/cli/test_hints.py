@@ -9,9 +9,10 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from raftkv.admin.reporter import Hint
 from raftkv_cli import output
-from raftkv_cli.config.server_option import client_settings, server_option
-from raftkv_cli.hints import Hint, options_for, shell_word
+from raftkv_cli.config.server_option import server_option
+from raftkv_cli.hints import options_for, shell_word
 from raftkv_cli.main import main
 
 
@@ -21,8 +22,8 @@ def printed(text, *arguments, **variables):
     @click.command()
     @click.option("--group")
     @server_option
-    def command(server, group):
-        output.print_paragraph(f"`{text.line()}`" if isinstance(text, Hint) else text)
+    def command(admin, group):
+        output.print_paragraph(f"`{admin.reporter.hint(text)}`" if isinstance(text, Hint) else text)
 
     result = CliRunner().invoke(command, arguments, env=variables, parent=click.Context(main), catch_exceptions=False)
     return result.stdout.strip()
@@ -79,8 +80,8 @@ def login(*arguments, **variables):
 
     @click.command()
     @server_option
-    def command(server):
-        settings = client_settings(server)
+    def command(admin):
+        settings = admin.settings
         click.echo(f"{settings.username}:{settings.password}")
 
     return CliRunner().invoke(command, arguments, env=variables, catch_exceptions=False).stdout.strip()

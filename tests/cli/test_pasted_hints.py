@@ -9,10 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.reporter import Hint
+from raftkv.admin.servers import SERVER_HINT
 from raftkv.fs import FileSystem
 from raftkv.testing import Cluster
-from raftkv_cli.config.server_option import SERVER_HINT, server_option
-from raftkv_cli.hints import Hint
+from raftkv_cli.config.server_option import server_option
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
 from tests.e2e.redis_data import running_redis
@@ -92,7 +93,7 @@ def prepare(hint, cluster, directory, stack):
 
 
 def printed_by_a_command(build, variables):
-    command = click.command()(server_option(lambda server: click.echo(build())))
+    command = click.command()(server_option(lambda admin: click.echo(build(admin.reporter))))
     return CliRunner().invoke(command, env=variables, catch_exceptions=False).stdout
 
 
@@ -108,7 +109,7 @@ def test_a_pasted_hint_runs_and_keeps_unrelated_writes(cluster, tmp_path, monkey
         variables = {"RAFTKV_SERVER": nodes, "RAFTKV_USER": "operator", "RAFTKV_PASSWORD_FILE": "password"}
         value = prepare(hint, cluster, tmp_path, stack)
         arguments = [word.format(value) for word in case.arguments.split()]
-        line = printed_by_a_command(lambda: hint.line(*arguments), variables)
+        line = printed_by_a_command(lambda reporter: reporter.hint(hint, *arguments), variables)
         cluster.client.set("unrelated", hint.name)
         result = CliRunner().invoke(main, shlex.split(line)[1:], input=case.stdin, catch_exceptions=False)
         assert (result.exit_code, case.output in result.output) == (case.exit_code, True), result.output

@@ -16,12 +16,12 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import NodeProcess, Nodes, Ports, plan
 from raftkv_cli.polling import Result
-from raftkv_cli.queries import cluster_status
 from tests.e2e.forked_nodes import start_node
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
@@ -113,8 +113,8 @@ class Cluster:
     def status(self, name: str | None = None) -> ClusterStatus | None:
         """Return the status from the node `name`, or from any running node. Return None if there is no answer."""
         try:
-            return cluster_status(
-                self.address(name) if name else ",".join(map(self.address, self.running())), timeout_s=5.0
+            return Admin(self.address(name) if name else ",".join(map(self.address, self.running()))).status(
+                timeout_s=5.0
             )
         except (Unreachable, ReplyError):
             return None

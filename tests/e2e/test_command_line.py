@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 
 from raftkv import connect
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import RaftkvError, ReplyError
 from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
 from raftkv_cli.polling import wait_until
-from raftkv_cli.queries import cluster_status
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
 pytestmark = pytest.mark.skipif(
@@ -319,7 +319,7 @@ def own_pid(name: str, log: Path) -> int:
         lambda: [event["client"] for event in events(log) if event["event"] == "node_listening"],
         DEADLINE_SECONDS,
     )
-    pid = cluster_status(client).node(name).pid
+    pid = Admin(client).status().node(name).pid
     assert pid is not None
     return pid
 

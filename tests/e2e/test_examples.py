@@ -22,11 +22,11 @@ import flask
 import pytest
 
 import raftkv
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
 from raftkv.errors import ReplyError
 from raftkv.net.loopback import HOST, Ports
 from raftkv_cli.polling import wait_until
-from raftkv_cli.queries import cluster_status
 from tests.objects.conftest import node_at
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -121,7 +121,7 @@ def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
 
         def leader() -> str | None:
             try:
-                return cluster_status(f"{HOST}:{base}").leader
+                return Admin(f"{HOST}:{base}").status().leader
             except (Unreachable, ReplyError):
                 return None
 

@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.servers import client_settings
 from raftkv.net.loopback import Ports
 from raftkv.objects.machine.journal import Journal
 from raftkv_cli.config.default_server import development_nodes
 from raftkv_cli.config.options import settings_of
-from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.devcluster.registry import read_state
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until

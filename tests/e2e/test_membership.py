@@ -15,13 +15,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv import connect
+from raftkv.admin.member_plan import make_plan
 from raftkv.client import Client
 from raftkv.errors import ReplyError
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY, survey_log
 from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path
-from raftkv_cli.commands.member_plan import make_plan
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import CLUSTERS

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.admin.servers import client_settings
 from raftkv.client import Dedicated
-from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.shell.prompt import editing
 from raftkv_cli.shell.quoting import words_of
 from raftkv_cli.shell.render import for_terminal

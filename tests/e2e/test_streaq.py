@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.admin.servers import client_settings
 from raftkv.testing import Cluster
-from raftkv_cli.config.server_option import client_settings
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
+from raftkv.admin.servers import client_settings
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
 from raftkv.server.settings import Address, NodeSettings, parse_cluster
 from raftkv.storage.identity import cluster_id
 from raftkv_cli.commands.node import MAX_SECRET_BYTES, read_secret
-from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.devcluster.registry import read_state
 from raftkv_cli.shell.quoting import BadQuotes, key_of, line_of, quoted, words_of
 from tests.fuzz.checks import bounded, expect

@@ -14,9 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.rewind import rewind
 from raftkv.history import changes
 from raftkv.testing import Cluster
-from raftkv_cli.history import rewind
 from raftkv_cli.main import main
 from tests.history.commands import run, writes
 from tests.history.values import content, execute, limited_user

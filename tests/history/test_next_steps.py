@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.rewind.outcomes import SHOWN
 from raftkv.fs import FileSystem
-from raftkv_cli.history.report import SHOWN
 from raftkv_cli.main import main
 from tests.history.commands import run, writes
 from tests.history.values import content, execute, mistake

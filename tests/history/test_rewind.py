@@ -10,12 +10,12 @@ import pytest
 
 import raftkv
 import raftkv.aio
+from raftkv.admin.rewind import rewind
 from raftkv.errors import InvalidRequest, ReplyError
 from raftkv.fs import FileSystem
 from raftkv.history import changes
 from raftkv.objects.machine.journal import Journal
 from raftkv.testing import Cluster
-from raftkv_cli.history import rewind
 from tests.backup.restored_nodes import restored
 from tests.history.commands import position, run, writes
 from tests.objects.conftest import eventually, node_at

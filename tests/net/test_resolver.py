@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from raftkv.admin.servers import in_resolution_order
 from raftkv.client import aio, pool
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import Address
@@ -14,7 +15,6 @@ from raftkv.net import addresses, resolver
 from raftkv.net.resolver import RESOLVER
 from raftkv.server import settings
 from raftkv.server.sockets import own_addresses, resolve_own
-from raftkv_cli.config import server_option
 from tests.server.peer_doubles import Node, close, facts
 
 
@@ -124,7 +124,7 @@ def test_the_last_known_address_is_only_a_fallback(names, find, monkeypatch):
 def test_the_command_line_asks_resolved_servers_first_and_waits_for_the_rest(names):
     """A slow name neither delays the other servers nor is skipped."""
     slow, live = Address("slow.test", 1), Address("live.test", 1)
-    order = server_option.in_resolution_order([slow, live])
+    order = in_resolution_order([slow, live])
     assert next(order) == live
     names.released.set()
     assert list(order) == [slow]

@@ -9,9 +9,8 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedDict
-from raftkv_cli.commands.member import apply_change
+from raftkv.admin.cluster import Admin
 from raftkv_cli.devcluster.processes import HOST, Ports
-from raftkv_cli.queries import cluster_status, leader_status
 
 Nodes = list[Node]
 
@@ -50,7 +49,7 @@ def test_a_rolling_restart_works(nodes: Nodes) -> None:
         written[str(turn)] = expected[str(turn)] = turn
         node.start()
         assert ReplicatedDict(node, "state") == expected
-        status = cluster_status(node.url.removeprefix("raftkv://").partition("?")[0])
+        status = Admin(node.url.removeprefix("raftkv://").partition("?")[0]).status()
         assert [one.membership for one in status.nodes] == ["voter"] * 3
 
 
@@ -110,7 +109,9 @@ def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
     gone, others = nodes[2], nodes[:2]
     gone.close()
     address = others[0].url.removeprefix("raftkv://").partition("?")[0]
-    apply_change(leader_status(address), [("remove", "n3")], quiet=True)
+    admin = Admin(address)
+    before = admin.leader_status()
+    admin.at_members(before).change_members(before, [("remove", "n3")])
     with pytest.raises(raftkv.Unavailable, match="removed from its cluster"):
         gone.start()
 

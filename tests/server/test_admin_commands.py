@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
+from raftkv.admin.member_plan import change_of
 from raftkv.raft.changes import Change, begin
 from raftkv.raft.membership import View
 from raftkv.raft.ready import PeerProgress, PeerState, Role
 from raftkv.raft.types import Configuration, EntryId, Member
 from raftkv.server.admin_commands import AdminCommands
-from raftkv_cli.commands.member_plan import change_of
 
 MEMBERS = Configuration(
     tuple(Member(f"n{number}", 10 + number, f"host:{number}") for number in (1, 2, 3, 4)),

@@ -6,8 +6,9 @@ import pytest
 import redis
 
 import raftkv
-from raftkv_cli.shards import add, usage
-from raftkv_cli.shards.groups import find_groups
+from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding import add, usage
+from raftkv.admin.sharding.groups import find_groups
 from tests.shards.commands import document, exported, run
 
 pytestmark = pytest.mark.long
@@ -94,12 +95,12 @@ def test_the_estimate_counts_collections_and_extrapolates_a_sample(make_sharded,
     """Only one page of 1,000 keys is read in the end. A voter refuses to move."""
     cluster = make_sharded()
     cluster.call("n1", "RPUSH", "foo", *["x" * 1000] * 500)
-    [home] = find_groups(cluster.url)
-    assert usage.measure(cluster.url, home).bytes_in(range(12182, 12183)) == pytest.approx(500_000, rel=0.1)
+    [home] = find_groups(Admin(cluster.url))
+    assert usage.measure(Admin(cluster.url), home).bytes_in(range(12182, 12183)) == pytest.approx(500_000, rel=0.1)
     cluster.call("n1", "DEL", "foo")
     fill(cluster, count=4000, size=100)
     monkeypatch.setattr(usage, "_MAX_PAGES", 1)
-    assert usage.measure(cluster.url, home).keys_in(range(8192)) == pytest.approx(2000, rel=0.15)
+    assert usage.measure(Admin(cluster.url), home).keys_in(range(8192)) == pytest.approx(2000, rel=0.15)
     for words in ("MOVE", "other"), ("USAGE", "16", ""), ("USAGE", "0", "zz"), ("MEET", "{"), ("MEET", '[["x", []]]'):
         with pytest.raises(raftkv.errors.ReplyError, match=r"^ERR"):
             cluster.call("n1", "RAFTKV.SHARD", *words)

@@ -7,8 +7,9 @@ from datetime import UTC, datetime
 import pytest
 
 import raftkv
-from raftkv_cli.diagnosis.groups import library_findings
-from raftkv_cli.shards.groups import find_groups
+from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.groups import library_findings
+from raftkv.admin.sharding.groups import find_groups
 from tests.e2e.redis_data import load, running_redis
 from tests.lua.libraries import library
 from tests.shards.commands import document, exported, run
@@ -79,20 +80,20 @@ def test_differing_users_fail_doctor_until_the_shell_changes_all_groups(two_grou
 
 def test_libraries_are_changed_in_all_groups_and_compared_by_doctor(two_groups, server, tmp_path):
     """The keys a and b belong to different groups. A deletion passes a group that lacks the library."""
-    groups = find_groups(server)
+    groups = find_groups(Admin(server))
     with raftkv.connect(two_groups.url, timeout=30) as client, running_redis(tmp_path) as redis:
         redis.call("FUNCTION", "LOAD", library("return 1"))
         run(server, "import", "redis", redis.address)
         assert [client.execute("FCALL", "f", 1, key) for key in "ab"] == [1, 1]
         client.execute("FUNCTION", "LOAD", "REPLACE", library("return 2"))
         assert [client.execute("FCALL", "f", 1, key) for key in "ab"] == [2, 2]
-        assert not [*library_findings(groups, server, 30)]
+        assert not [*library_findings(groups, Admin(server), 30)]
         two_groups.call(two_groups.leader(), "FUNCTION", "LOAD", "REPLACE", library("return 3"))
         assert run(server, "export", "--format", "resp").count("name=lib") == 1
         two_groups.call(two_groups.leader(), "FUNCTION", "FLUSH")
         assert "libraries of group home differ" in run(server, "doctor", "--strict", code=1)
         client.execute("FUNCTION", "DELETE", "lib")
-        assert not [*library_findings(groups, server, 30)]
+        assert not [*library_findings(groups, Admin(server), 30)]
         with pytest.raises(raftkv.ReplyError, match="Library not found"):
             client.execute("FUNCTION", "DELETE", "lib")
 

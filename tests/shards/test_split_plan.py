@@ -3,16 +3,17 @@
 import pytest
 from msgspec.structs import replace
 
+from raftkv.admin.diagnosis.groups import cluster_errors
+from raftkv.admin.reporter import SILENT
+from raftkv.admin.sharding.groups import FoundGroup
+from raftkv.admin.sharding.plan import lack_of_backups, lack_of_space
+from raftkv.admin.sharding.usage import Usage
 from raftkv.codec.split_facts import NodeHoldings
 from raftkv.codec.status import ClusterStatus, GroupStatus, NodeReport, ShardStatus
 from raftkv.errors import StorageError
 from raftkv.server.startup.moving import JOINING_PATH, finish_leaving, record_move
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv.storage.disk import OsDisk
-from raftkv_cli.diagnosis.groups import cluster_errors
-from raftkv_cli.shards.groups import FoundGroup
-from raftkv_cli.shards.plan import lack_of_backups, lack_of_space
-from raftkv_cli.shards.usage import Usage
 
 REPORT = NodeReport(name="n", disk_free_bytes=100, backup_interval_ms=1000, settings={"backup_keep": 5})
 
@@ -78,7 +79,7 @@ def serving(name, report, other=None):
 def test_serving_groups_must_fit_together(report, seen, problem):
     """`seen` is what home has heard of the other group."""
     home = serving("home", REPORT, replace(GroupStatus("g", 0, 1, [], "n"), **seen))
-    found = [one.problem for one in cluster_errors([home, serving("g", report)])]
+    found = [one.problem for one in cluster_errors([home, serving("g", report)], SILENT)]
     assert [problem in one for one in found] == ([True] if problem else [])
 
 

@@ -7,10 +7,10 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.servers import at_node
 from raftkv.client.url import parse_url
 from raftkv.errors import InvalidSettings, Unavailable
 from raftkv.net.loopback import Ports
-from raftkv_cli.config.server_option import at_node
 from raftkv_cli.main import main
 from tests.kv.redis_server import RedisServer
 from tests.tls.certificates import settings_for, write_certificates

@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftkv.admin.cluster import Admin
 from raftkv.errors import Unavailable
 from raftkv.net.loopback import HOST, Ports
 from raftkv_cli.config import server_option
@@ -11,7 +12,7 @@ from tests.waiting import DEADLINE_SECONDS
 
 
 def has_hint(servers, message):
-    with pytest.raises(Unavailable) as raised, server_option.with_hint(servers):
+    with pytest.raises(Unavailable) as raised, server_option.with_hint(Admin(servers)):
         raise Unavailable(message)
     return str(raised.value) != message
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv_cli.hints import Hint
+from raftkv.admin.reporter import Hint
+from raftkv_cli.hints import running_hint
 
 NAME: Final = "raftkv-import/follow"
 """The name of the importer's lock, and of the registry key that records the move."""
@@ -14,7 +15,7 @@ def start_again() -> str:
     """Return the advice for a move that cannot continue."""
     return (
         "To discard ALL data in the cluster and start again, as after a rehearsal, send FLUSHALL and FUNCTION FLUSH "
-        f"with `{Hint.SHELL.line()}`, and run `{Hint.DELETE_REGISTRY_KEY.line(NAME)}`"
+        f"with `{running_hint(Hint.SHELL)}`, and run `{running_hint(Hint.DELETE_REGISTRY_KEY, NAME)}`"
     )
 
 

@@ -21,9 +21,10 @@ import click
 import msgspec
 from msgspec import Struct
 
+from raftkv.admin.reporter import Hint
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError, Unavailable
-from raftkv_cli.hints import Hint
+from raftkv_cli.hints import running_hint
 from raftkv_cli.redis_import.follow.advice import NAME, start_again
 from raftkv_cli.redis_import.follow.early_writes import WriteCounters, own_transaction
 
@@ -112,7 +113,7 @@ class Claim:
         if run_id != self._move.source_run_id:
             raise _refusal(
                 "the source has restarted or is another server, and may lack keys that the cluster has; "
-                f"`{Hint.EXPORT.line()}` can save those"
+                f"`{running_hint(Hint.EXPORT)}` can save those"
             )
 
     def check_writes(self, *, ask_silent: bool = False) -> None:
@@ -136,7 +137,7 @@ class Claim:
         if move.early_write:
             raise _refusal(
                 f"a program has written to the cluster before the cutover ({move.early_write}), so the import has "
-                f"stopped. Point that program at the source; `{Hint.HISTORY.line()}` lists the writes"
+                f"stopped. Point that program at the source; `{running_hint(Hint.HISTORY)}` lists the writes"
             )
 
     def check_lock(self) -> None:

@@ -14,17 +14,16 @@ import click
 import msgspec
 from msgspec import Struct
 
+from raftkv.admin.cluster import Admin
 from raftkv.client import Client
 from raftkv.client.command import Command, Kind
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import as_string
-from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import ReplyError
 from raftkv.kv.commands.table import SPECS
 from raftkv_cli.data.report import print_notes
 from raftkv_cli.data.write_commands import Words, exec_command
-from raftkv_cli.queries import open_connection
 from raftkv_cli.redis_import.server_info import ServerInfo
 
 _STATUS: Final[Command[bytes, bytes]] = Command((b"RAFTKV.STATUS",), Kind.NODE, as_string)
@@ -58,9 +57,9 @@ class NodeWrites(Struct):
 class WriteCounters:
     """Reads the counters of the nodes of the cluster that `client` uses."""
 
-    def __init__(self, client: Client[bytes], settings: Settings) -> None:
+    def __init__(self, client: Client[bytes], admin: Admin) -> None:
         self._client = client
-        self._settings = settings
+        self._admin = admin
         self._addresses: set[str] = set()
         self._connections: dict[str, DirectConnection] = {}
         self._retry_at_s: dict[str, float] = {}
@@ -74,7 +73,7 @@ class WriteCounters:
 
     def find_nodes(self) -> None:
         """Learn the current members of all groups."""
-        self._addresses = {str(address) for address in self._settings.addresses}
+        self._addresses = set(self._admin.addresses)
         groups = self._client.groups()
         if len(groups) > 1:
             self._barrier = ("RANDOMKEY",)  # slower, but every group answers it
@@ -102,7 +101,7 @@ class WriteCounters:
     def _read_node(self, address: str) -> NodeWrites:
         try:
             if address not in self._connections:
-                self._connections[address] = open_connection(self._settings, address, timeout_s=_NODE_TIMEOUT_S)
+                self._connections[address] = self._admin.open_connection(address, timeout_s=_NODE_TIMEOUT_S)
             requests = [self._barrier, ("INFO", "server", "commandstats", "raft")]
             _, reply = self._connections[address].pipeline(requests)
             if isinstance(reply, ReplyError):

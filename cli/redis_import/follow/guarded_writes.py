@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from raftkv.admin.sharding.keys import is_cross_slot, revisions_of
 from raftkv.client import Client
 from raftkv.client.command import encode
 from raftkv.errors import ReplyError
@@ -21,7 +22,6 @@ from raftkv_cli.data.destination import KEY_ERRORS, Destination, Request
 from raftkv_cli.data.write_commands import Words
 from raftkv_cli.redis_import.follow.claim import Claim
 from raftkv_cli.redis_import.follow.early_writes import own_transaction
-from raftkv_cli.shards.keys import is_cross_slot, revisions_of
 
 _WATCHED_ATTEMPTS: Final = 3
 """Expiry aborts a watching transaction too, and may do so every time."""

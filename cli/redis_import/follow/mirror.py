@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from raftkv.admin.sharding.keys import revisions_of
 from raftkv.client import Client
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv_cli.data.comparison import Equality, are_equal, is_equal
@@ -22,7 +23,6 @@ from raftkv_cli.redis_import.page_sizes import PAGE_BYTES
 from raftkv_cli.redis_import.server_info import ServerInfo
 from raftkv_cli.redis_import.source import Source
 from raftkv_cli.redis_import.source_records import read_parts
-from raftkv_cli.shards.keys import revisions_of
 
 _ANNOUNCED: Final = Equality(expiry_tolerance_ms=0, stream_state=False)
 """Compares all that cannot change without an announcement."""

@@ -9,12 +9,11 @@ from typing import Final
 
 import click
 
-from raftkv import connect
+from raftkv.admin.cluster import Admin
 from raftkv.client import Client
 from raftkv.client.direct import Unreachable
 from raftkv.client.url import DATABASES, Settings
 from raftkv.errors import RaftkvError
-from raftkv_cli.config.server_option import client_settings, url_of
 from raftkv_cli.data.report import Summary, print_notes
 from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.redis_import.follow.advice import continue_or_start_again
@@ -37,9 +36,9 @@ _HIDDEN_SETTING: Final = (
 
 
 def follow_source(
-    settings: Settings, server: str, timeout_s: float, clock_difference_s: float, *, as_json: bool
+    settings: Settings, admin: Admin, timeout_s: float, clock_difference_s: float, *, as_json: bool
 ) -> Summary:
-    """Keep the cluster at `server` equal to the source of `settings`, and return the result of the cutover."""
+    """Keep the cluster at `admin` equal to the source of `settings`, and return the result of the cutover."""
     with interrupt_on_sigterm(), closing(Console(as_json=as_json)) as console, ExitStack() as stack:
         claim = None
         try:
@@ -48,7 +47,7 @@ def follow_source(
                 if not source.is_feed_complete:
                     source.await_notification()
                     print_notes([_HIDDEN_SETTING])
-            clients, claim = claim_cluster(stack, server, run_id, timeout_s)
+            clients, claim = claim_cluster(stack, admin, run_id, timeout_s)
             summary = _follow(settings, clients, claim, console, timeout_s, clock_difference_s)
         except (RaftkvError, KeyboardInterrupt) as error:
             advice = continue_or_start_again() if claim else "This run has copied nothing"
@@ -65,10 +64,10 @@ def follow_source(
         return summary
 
 
-def claim_cluster(stack: ExitStack, server: str, run_id: str, timeout_s: float) -> tuple[list[Client[bytes]], Claim]:
+def claim_cluster(stack: ExitStack, admin: Admin, run_id: str, timeout_s: float) -> tuple[list[Client[bytes]], Claim]:
     """Claim the cluster for the source's run `run_id` until `stack` ends. Also return a client for each database."""
-    clients = [stack.enter_context(connect(url_of(server), db=db, timeout=timeout_s)) for db in range(DATABASES)]
-    counters = stack.enter_context(closing(WriteCounters(clients[0], client_settings(server))))
+    clients = [stack.enter_context(admin.client(db=db, timeout_s=timeout_s)) for db in range(DATABASES)]
+    counters = stack.enter_context(closing(WriteCounters(clients[0], admin)))
     claim = stack.enter_context(closing(Claim(clients[0], counters)))
 
     def is_empty() -> bool:

@@ -399,9 +399,7 @@ def test_a_status_of_a_process_before_is_not_believed(tmp_path: Path, monkeypatc
 
     def write_result(pid: int) -> None:
         node = NodeStatus("n1", "leader", pid, None, None, None, None, None, None, None)
-        monkeypatch.setattr(
-            "raftkv_cli.chaos.nodes.cluster_status", lambda *_, **__: ClusterStatus("c", "n1", 1, [node])
-        )
+        monkeypatch.setattr("raftkv.admin.cluster.Admin.status", lambda *_, **__: ClusterStatus("c", "n1", 1, [node]))
 
     with members.nodes:
         pid = members.nodes.running["n1"].pid

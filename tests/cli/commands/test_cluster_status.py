@@ -7,29 +7,32 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from raftkv.admin import completion
+from raftkv.admin.cluster import Admin
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import ReplyError, Unavailable, Uncertain
-from raftkv_cli.commands import member
-from raftkv_cli.queries import ask, cluster_status, leader_status
+from raftkv_cli.reporter import TerminalReporter
 from tests.cli.fake_node import FakeNode, bulk
+
+ADMIN = Admin("127.0.0.1:1", TerminalReporter())
 
 
 def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
     """A removed leader that has no successor yet does not count as the leader."""
     node = NodeStatus("n1", "follower", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
     answer = msgspec.json.encode(ClusterStatus("c", "n3", 1, [node]))
-    monkeypatch.setattr("raftkv_cli.queries.answers", lambda *arguments, timeout_s: iter([answer]))
-    assert cluster_status("127.0.0.1:1").leader is None
+    monkeypatch.setattr(Admin, "_answers", lambda *arguments, timeout_s: iter([answer]))
+    assert ADMIN.status().leader is None
     with pytest.raises(Unavailable, match="no leader at present"):
-        leader_status("127.0.0.1:1")
+        ADMIN.leader_status()
 
 
 def test_a_leader_whose_address_is_not_known_yet_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that has just started or moved hears from the leader before it has connected to it."""
     nodes = [NodeStatus("n2", "leader", 1, client, "h:2", 1, 1, 1, None, 0) for client in (None, "h:1", "h:1")]
     replies = iter([msgspec.json.encode(ClusterStatus("c", "n2", 1, [node])) for node in nodes])
-    monkeypatch.setattr("raftkv_cli.queries.answers", lambda *arguments, timeout_s: replies)
-    assert leader_status("127.0.0.1:1").leader == "n2"
+    monkeypatch.setattr(Admin, "_answers", lambda *arguments, timeout_s: replies)
+    assert ADMIN.leader_status().leader == "n2"
 
 
 def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
@@ -46,11 +49,11 @@ def test_a_node_that_is_cut_off_is_not_taken_for_all() -> None:
         )
 
     with knowing(None) as alone, knowing("n2") as other:
-        assert cluster_status(f"{alone.address},{other.address}").leader == "n2"
-        assert cluster_status(alone.address).leader is None
-        assert ask(f"{alone.address},{other.address}", "RAFTKV.TRANSFER") in ("OK", b"OK")
+        assert Admin(f"{alone.address},{other.address}").status().leader == "n2"
+        assert Admin(alone.address).status().leader is None
+        assert Admin(f"{alone.address},{other.address}").ask("RAFTKV.TRANSFER") in ("OK", b"OK")
         with pytest.raises(ReplyError, match="no leader"):
-            ask(alone.address, "RAFTKV.TRANSFER")
+            Admin(alone.address).ask("RAFTKV.TRANSFER")
 
 
 @pytest.mark.parametrize(
@@ -69,14 +72,14 @@ def test_a_change_is_distinguished_from_concurrent_ones(
         for name in ("n1", "n2")
     ]
     after = ClusterStatus("c", "n2", 2, nodes, configuration)
-    monkeypatch.setattr(member, "ask", lambda *_: 100)
-    monkeypatch.setattr(member, "leader_status", lambda _: after)
+    monkeypatch.setattr(Admin, "ask", lambda *_: 100)
+    monkeypatch.setattr(Admin, "leader_status", lambda _: after)
     before = ClusterStatus("c", "n1", 1, nodes, 50)
     if error is None:
-        member.apply_change(before, steps)
+        ADMIN.change_members(before, steps)
     else:
         with pytest.raises(error):
-            member.apply_change(before, steps)
+            ADMIN.change_members(before, steps)
 
 
 def replace_n2(monkeypatch, was, *states):
@@ -87,10 +90,10 @@ def replace_n2(monkeypatch, was, *states):
         return ClusterStatus("c", "n1", 1, [leader, NodeStatus("n2", role, membership=membership)], 100, changing)
 
     now_s, replies = [], iter(states)
-    monkeypatch.setattr(member, "time", SimpleNamespace(monotonic=lambda: 10 * len(now_s), sleep=now_s.append))
-    monkeypatch.setattr(member, "ask", lambda *_: 100)
-    monkeypatch.setattr(member, "leader_status", lambda _: status(*next(replies)))
-    member.apply_change(status(was, "not_admitted"), [("replace", "n2")])
+    monkeypatch.setattr(completion, "time", SimpleNamespace(monotonic=lambda: 10 * len(now_s), sleep=now_s.append))
+    monkeypatch.setattr(Admin, "ask", lambda *_: 100)
+    monkeypatch.setattr(Admin, "leader_status", lambda _: status(*next(replies)))
+    ADMIN.change_members(status(was, "not_admitted"), [("replace", "n2")])
     return list(replies)
 
 

@@ -230,7 +230,7 @@ def test_a_transfer_is_asked_for(arguments: list[str], sent: list[bytes]) -> Non
 @pytest.mark.parametrize(("successor", "code"), [("n1", 1), ("n3", 1), (None, 3)])
 def test_an_accepted_transfer_may_fail(successor: str | None, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """OK is printed only if the requested node leads afterwards."""
-    monkeypatch.setattr("raftkv_cli.commands.leader.MARGIN_S", -2)
+    monkeypatch.setattr("raftkv.admin.completion.MARGIN_S", -2)
     with FakeNode(transferring(successor)) as node:
         result = run("leader", "transfer", "--server", node.address, "--to", "n2")
     assert (result.exit_code, result.stdout) == (code, "")

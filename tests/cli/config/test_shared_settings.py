@@ -94,8 +94,8 @@ def test_the_backup_commands_take_the_key_of_a_settings_file(directory, command)
 
 @click.command()
 @server_option
-def show_url(server):
-    click.echo(server)
+def show_url(admin):
+    click.echo(admin.servers)
 
 
 def test_a_url_in_an_option_beats_the_tls_variables(directory):

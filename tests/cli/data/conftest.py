@@ -4,8 +4,8 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.servers import client_settings
 from raftkv.client.direct import DirectConnection
-from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.main import main
 from tests.objects.conftest import node as node
 

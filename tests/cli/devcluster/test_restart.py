@@ -26,6 +26,6 @@ def test_a_voter_from_elsewhere_has_to_be_up_too(
     roles = [("leader", "voter"), ("follower", "voter"), ("follower", "voter"), (role, membership)]
     nodes = [NodeStatus(f"n{number}", one, membership=kind) for number, (one, kind) in enumerate(roles, 1)]
     monkeypatch.setattr(
-        "raftkv_cli.devcluster.restart.leader_status", lambda servers: SimpleNamespace(leader="n1", nodes=nodes)
+        "raftkv.admin.cluster.Admin.leader_status", lambda admin: SimpleNamespace(leader="n1", nodes=nodes)
     )
     assert (Restart(tmp_path, print)._healthy_status() is not None) is complete

@@ -6,6 +6,7 @@ import click
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.cluster import Admin
 from raftkv.client.direct import DirectConnection
 from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import HOST, Ports
@@ -44,7 +45,7 @@ class Sides:
             self.live = stack.enter_context(open_live_source(settings, DEADLINE_SECONDS))
             self.console = stack.enter_context(closing(Console(as_json=False)))
             run_id = self.live.info()["run_id"]
-            clients, self.claim = claim_cluster(stack, self.target.address, run_id, DEADLINE_SECONDS)
+            clients, self.claim = claim_cluster(stack, Admin(self.target.address), run_id, DEADLINE_SECONDS)
             follower = Follower(self.live, clients, self.claim, self.console)
             follower.copy_all()
             yield follower

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from raftkv.admin.servers import client_settings
 from raftkv.client import Dedicated
 from raftkv.client.replies import Answer
 from raftkv.errors import ReplyError, Unavailable
-from raftkv_cli.config.server_option import client_settings
 from raftkv_cli.main import main
 from raftkv_cli.shell import history as histories
 from raftkv_cli.shell.command import Shell, interact

@@ -3,8 +3,11 @@
 import importlib.util
 import pkgutil
 import sys
+from types import SimpleNamespace
 
 import raftkv_cli
+from raftkv.admin.cluster import Admin
+from raftkv_cli.commands import member
 
 MOVED = {
     "0.1.0": {
@@ -28,8 +31,25 @@ MOVED = {
 }
 MOVED_SINCE_ALL = {
     "raftkv.node.assembly:Node": "raftkv.node.assembly:NodeAssembly",
+    "raftkv_cli.commands.leader:MARGIN_S": "raftkv.admin.completion:MARGIN_S",
+    "raftkv_cli.commands.member_plan": "raftkv.admin.member_plan",
+    "raftkv_cli.config.server_option:at_node": "raftkv.admin.servers:at_node",
+    "raftkv_cli.history.fetch": "raftkv.admin.rewind.fetch",
+    "raftkv_cli.history.saved": "raftkv.admin.rewind.saved",
+    "raftkv_cli.history:plan": "raftkv.admin.rewind.plan",
+    "raftkv_cli.history:quota": "raftkv.admin.rewind.quota",
+    "raftkv_cli.history:rewind": "raftkv.admin.rewind.rewind",
     "raftkv_cli.redis_import.copier:_COLLECTIONS": "raftkv_cli.redis_import.keys:COLLECTIONS",
 }
+
+
+def _provide_functions_of_admin():
+    """These functions took the nodes as a string, and have become methods of `Admin`."""
+    sys.modules["raftkv_cli.queries"] = SimpleNamespace(
+        cluster_status=lambda servers, **options: Admin(servers).status(**options),
+        leader_status=lambda servers: Admin(servers).leader_status(),
+    )
+    member.apply_change = lambda before, steps, **options: member.run_change(Admin(""), before, steps, **options)
 
 
 def provide(release, source):
@@ -40,6 +60,7 @@ def provide(release, source):
             setattr(pkgutil.resolve_name(owner), name, pkgutil.resolve_name(new))
         else:
             sys.modules[old] = importlib.import_module(new)
+    _provide_functions_of_admin()
     if release == "0.1.0":  # its tests start and query today's nodes with these modules of its own
         raftkv_cli.__path__.append(str(source / "cli"))
         for module in ("raftkv.loopback", "raftkv.server.stop_signals"):

@@ -1,9 +1,0 @@
-"""`raftkv health` and `raftkv doctor`.
-
-::
-
-    commands  the two commands
-    survey    asks the cluster's own nodes for their reports, and tests the quorum
-    checks    turns a survey into findings, each with its next step; does no I/O
-    groups    surveys every group of a sharded cluster, and checks how they fit together
-"""

@@ -1,0 +1,15 @@
+"""Administers a running cluster through its client ports. This is the library behind the command line; it is not public.
+
+::
+
+    cluster        `Admin`: some nodes of a cluster, and the login for them
+    servers        the text that names those nodes, as a list of addresses or a URL
+    completion     waits for a membership change or a leadership transfer
+    member_plan    previews a membership change
+    reporter       `Reporter`: receives notes and progress, and spells the commands that messages advise
+    diagnosis/     the health of a cluster, and its problems
+    rewind/        lists recent writes, and puts keys back
+    sharding/      finds, splits and resumes the groups of a sharded cluster
+
+Nothing here prints, prompts, handles signals or exits. A failure is a `RaftkvError`.
+"""

@@ -1,0 +1,233 @@
+"""`Admin`: connects to the nodes of a cluster, reads their status, and changes their members and their leader."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, suppress
+from functools import cached_property
+from typing import Final
+
+import msgspec
+
+from raftkv.admin.completion import CHANGE_TIMEOUT_S, POLL_S, Steps, await_change, await_successor, await_votes
+from raftkv.admin.reporter import SILENT, Hint, Reporter
+from raftkv.admin.servers import SERVER_HINT, at_node, client_settings, in_resolution_order, url_of
+from raftkv.client import Client
+from raftkv.client.direct import DirectConnection, Unreachable
+from raftkv.client.replies import Answer
+from raftkv.client.url import Settings
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain
+
+MAX_CAUGHT_UP_LAG: Final = 1_000
+"""A node that lags by more entries than this is not considered caught up."""
+LEADER_TIMEOUT_S: Final = 2.0
+"""How long to try the leader's address when another node's status would do."""
+
+
+class Admin:
+    """Some nodes of a cluster, with the login and the TLS settings for them. It keeps no connection open.
+
+    Attributes:
+        servers: ``host:port,…`` or a URL, as it was given. It may have a password, so never show it.
+        reporter: Receives the notes and the progress of all operations on these nodes.
+    """
+
+    def __init__(self, servers: str, reporter: Reporter = SILENT) -> None:
+        self.servers = servers
+        self.reporter = reporter
+
+    @cached_property
+    def settings(self) -> Settings:
+        """The parsed `servers`. Raises `InvalidSettings`."""
+        return client_settings(self.servers)
+
+    @property
+    def addresses(self) -> list[str]:
+        """The client addresses of the nodes."""
+        return [str(address) for address in self.settings.addresses]
+
+    def resolved_addresses(self) -> Iterator[str]:
+        """Yield the addresses, but postpone those whose names are slow to resolve."""
+        return map(str, in_resolution_order(self.settings.addresses))
+
+    def at(self, *addresses: str | None) -> Admin:
+        """Return the nodes at `addresses`, with the same login. None, as for an unreachable node, is skipped."""
+        return Admin(at_node(self.servers, ",".join(filter(None, addresses))), self.reporter)
+
+    def at_leader(self, status: ClusterStatus) -> Admin:
+        """Return the leader that `status` names."""
+        return self.at(status.node(status.leader or "").client)
+
+    def at_members(self, status: ClusterStatus, without: Collection[str] = ()) -> Admin:
+        """Return the members that `status` lists, except those with the names `without`."""
+        return self.at(*(node.client for node in status.nodes if node.name not in without))
+
+    def client(self, *, db: int | None = None, timeout_s: float | None = None) -> Client[bytes]:
+        """Return a new client of the cluster, which the caller closes."""
+        return Client(url_of(self.servers), db=db, timeout=timeout_s)
+
+    def open_connection(self, address: str, *, timeout_s: float) -> DirectConnection:
+        """Connect to the node at `address`, and log in.
+
+        Raises:
+            ReplyError: The node refused the credentials.
+            Unreachable: The node was not reachable.
+        """
+        settings = self.settings
+        with ExitStack() as stack:
+            connection = stack.enter_context(DirectConnection(address, timeout_s=timeout_s, tls=settings.tls))
+            if settings.password is not None:
+                connection.call("AUTH", settings.username, settings.password)
+            stack.pop_all()
+        return connection
+
+    def _answers(self, *arguments: str, timeout_s: float = 10.0) -> Iterator[Answer]:
+        """Send a command to each node in turn, and yield the successful replies.
+
+        A node is contacted only when the next reply is requested. Errors are raised only if no node has replied yet.
+
+        Raises:
+            ReplyError: A node replied with an error. After CLUSTERDOWN the remaining nodes are tried first.
+            InvalidSettings: `servers` is malformed.
+            Unreachable: No node was reachable; the message gives the reason for each.
+        """
+        failures = []
+        refusal: ReplyError | None = None
+        answered = False
+        for address in self.resolved_addresses():
+            try:
+                with self.open_connection(address, timeout_s=timeout_s) as connection:
+                    answer = connection.call(*arguments)
+            except ReplyError as error:
+                if answered:
+                    continue
+                if "unknown command" in str(error).lower():
+                    raise ReplyError(f"the server at {address} is not a raftkv node: {error}") from error
+                if error.code != "CLUSTERDOWN":
+                    raise
+                refusal = refusal or error
+            except Unreachable as error:
+                failures.append(error)
+            else:
+                answered = True
+                yield answer
+        if refusal is not None and not answered:
+            raise refusal
+        if not answered:
+            hint = "" if all(failure.is_tls_failure for failure in failures) else f"; {SERVER_HINT}"
+            raise Unreachable(f"no node answers ({'; '.join(map(str, failures))}){hint}")
+
+    def ask(self, *arguments: str, timeout_s: float = 10.0) -> Answer:
+        """Return the first reply from `_answers`, and raise the same errors."""
+        return next(self._answers(*arguments, timeout_s=timeout_s))
+
+    def status(self, *, timeout_s: float = 10.0) -> ClusterStatus:
+        """Return the status from the first node that knows a leader, or else from the first that replies.
+
+        A node that knows a leader is preferred so that a partitioned node is not taken to speak for the cluster.
+
+        Raises:
+            ReplyError: The server replied with an error, or is not a raftkv node.
+            InvalidSettings: `servers` is malformed.
+            Unreachable: No node was reachable.
+        """
+        replies = self._answers("RAFTKV.STATUS", timeout_s=timeout_s)
+        first = _decode_status(next(replies))
+        for answer in replies if first.leader is None else ():
+            with suppress(ReplyError):  # the first status is still usable
+                status = _decode_status(answer)
+                if status.leader is not None:
+                    return status
+        return first
+
+    def leader_status(self) -> ClusterStatus:
+        """Return the status as reported by the leader itself.
+
+        A node may name a leader whose address it does not know yet, or one that has just handed over. It is then asked
+        again for a short while.
+
+        Raises:
+            Unavailable: The cluster has no leader, or it was not found.
+            ReplyError, InvalidSettings, Unreachable: As for `status`.
+        """
+        deadline = time.monotonic() + LEADER_TIMEOUT_S
+        while (status := self.status()).leader is not None:
+            address = status.node(status.leader).client
+            if address is not None:
+                from_leader = self.at(address).status()
+                if from_leader.leader == status.leader:
+                    return from_leader
+            if time.monotonic() >= deadline:
+                raise Unavailable(
+                    f"the leader {status.leader} is not connected to the node that was asked; {self.status_advice()}"
+                )
+            time.sleep(POLL_S)
+        raise Unavailable(f"the cluster has no leader at present; {self.status_advice()}")
+
+    def best_status(self, *, timeout_s: float = 10.0) -> tuple[ClusterStatus, Admin]:
+        """Return the leader's own status and the leader if it answers, or else `status` and these nodes.
+
+        Only the leader knows for certain which voters count. Raises the errors of `status`.
+        """
+        status = self.status(timeout_s=timeout_s)
+        address = status.leader and status.node(status.leader).client
+        if address and not (status.report is not None and status.report.name == status.leader):
+            with suppress(RaftkvError):
+                from_leader = self.at(address).status(timeout_s=min(timeout_s, LEADER_TIMEOUT_S))
+                if (from_leader.leader, from_leader.term) == (status.leader, status.term):
+                    return from_leader, self.at(address)
+        return status, self
+
+    def status_advice(self) -> str:
+        """Return the advice for a cluster that runs but is unavailable."""
+        return f"`{self.reporter.hint(Hint.STATUS)}` shows which nodes are unreachable"
+
+    def change_members(
+        self, before: ClusterStatus, steps: Steps, *, timeout_s: float = CHANGE_TIMEOUT_S
+    ) -> ClusterStatus:
+        """Ask the leader of `before` for a change, wait until it is complete, and return the resulting status.
+
+        These nodes are polled, so at least one must stay a member. The replacement of a voter is complete once the
+        new node votes, which may take longer than `timeout_s`.
+
+        Raises:
+            ReplyError, Unavailable: The change had no effect.
+            Uncertain: It is unknown whether the change started, or it did not complete in time.
+        """
+        words = [word for step in steps for word in step]
+        try:
+            begun = self.at_leader(before).ask("RAFTKV.CHANGE", str(before.configuration), *words)
+        except Unreachable as error:
+            raise Uncertain(f"the leader did not answer: {error}") from error
+        if not isinstance(begun, int):
+            raise ReplyError(f"the leader's reply is not a log index: {begun!r}")
+        after = await_change(self.leader_status, begun, steps, timeout_s)
+        if replaced := [name for verb, name in steps if verb == "replace" and name in before.voters]:
+            return await_votes(self.at_members(after).leader_status, after, replaced, self.reporter)
+        return after
+
+    def transfer(self, before: ClusterStatus, to: str | None = None) -> str:
+        """Transfer the leadership from the leader of `before` to the node `to`, or to any. Return the new leader.
+
+        Raises:
+            ReplyError, Unavailable: The transfer was refused or abandoned.
+            Uncertain: No leader is known afterwards, or the wait was interrupted.
+        """
+        self.ask("RAFTKV.TRANSFER", *([to] if to else []))
+        try:
+            return await_successor(lambda: self.status(timeout_s=LEADER_TIMEOUT_S), before, to, self.reporter)
+        except KeyboardInterrupt as error:
+            raise Uncertain("the command was interrupted") from error
+
+
+def _decode_status(answer: Answer) -> ClusterStatus:
+    try:
+        status = msgspec.json.decode(answer if isinstance(answer, bytes) else b"", type=ClusterStatus)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise ReplyError(f"the node's reply is not a status: {error}") from error
+    if any(node.name == status.leader for node in status.nodes):
+        return status
+    # A leader that has been removed keeps leading until its successor takes over, but is no longer listed.
+    return msgspec.structs.replace(status, leader=None)

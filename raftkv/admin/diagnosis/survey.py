@@ -1,0 +1,168 @@
+"""Collects what the nodes of a cluster report. It contacts only the given servers and the cluster's members."""
+
+from __future__ import annotations
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from raftkv.admin.cluster import Admin
+from raftkv.admin.reporter import SILENT, Reporter
+from raftkv.admin.sharding.keys import hash_tag
+from raftkv.client.direct import Unreachable
+from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus, ShardStatus
+from raftkv.errors import RaftkvError, ReplyError
+from raftkv.slots import HOME
+
+_PROBE_KEY = "raftkv:health"
+
+
+class Survey(Struct, frozen=True):
+    """The state of a cluster.
+
+    Attributes:
+        status: The leader's view if it answered, or else another node's.
+        no_quorum: Why the cluster cannot serve; empty if it can.
+        reports: Each node's report on itself.
+        unanswered: The error from each node that the cluster hears but this command could not ask.
+        now_s: This machine's wall clock.
+        split: Says which nodes belong to different clusters; empty if none do.
+        reporter: Spells the commands that findings advise.
+    """
+
+    status: ClusterStatus
+    no_quorum: str = ""
+    reports: dict[str, NodeReport] = {}
+    unanswered: dict[str, str] = {}
+    now_s: float = 0.0
+    split: str = ""
+    reporter: Reporter = SILENT
+
+
+def survey_quorum(admin: Admin, timeout_s: float) -> Survey:
+    """Find out whether the cluster has a quorum that accepts writes.
+
+    Raises:
+        RaftkvError: No node reported a status.
+    """
+    addresses = admin.addresses
+    with ThreadPoolExecutor(len(addresses)) as pool:
+        asked = addresses if len(addresses) > 1 else []
+        ids = pool.map(lambda address: _ids_of(admin.at(address), timeout_s), asked)
+        status, source = admin.best_status(timeout_s=timeout_s)
+        no_quorum = missing_quorum(status) or _failed_read(source, timeout_s, status.shards)
+        split = _split_by_group(dict(zip(asked, ids, strict=True)))
+        return Survey(status, no_quorum, split=split, reporter=admin.reporter)
+
+
+def _ids_of(admin: Admin, timeout_s: float) -> tuple[ShardStatus | None, str, str]:
+    """Return the slot map, the cluster id and the founding id of one node. An id is empty if it is not known."""
+    try:
+        status = admin.status(timeout_s=timeout_s)
+        if (report := status.report) is not None and report.cluster_id:
+            return status.shards, report.cluster_id, report.founding_id
+        info = admin.ask("INFO", "raft", timeout_s=timeout_s)  # releases before 0.4.0 have them only here
+    except RaftkvError:
+        return None, "", ""
+    lines = info.decode(errors="replace").splitlines() if isinstance(info, bytes) else []
+    fields = dict(line.partition(":")[::2] for line in lines)
+    return None, fields.get("raft_cluster_id", ""), fields.get("raft_founding_id", "")
+
+
+def _split_by_group(found: dict[str, tuple[ShardStatus | None, str, str]]) -> str:
+    """Like `_split`. The ids of different groups differ, so only their family has to agree."""
+    groups: dict[str, dict[str, tuple[str, str]]] = {}
+    for server, (shards, cluster_id, founding) in found.items():
+        groups.setdefault(shards.group if shards else HOME, {})[server] = cluster_id, founding
+    families = {server: ("", shards.family if shards else founding) for server, (shards, _, founding) in found.items()}
+    return next(filter(None, map(_split, [*groups.values(), families])), "")
+
+
+def _split(ids: dict[str, tuple[str, str]]) -> str:
+    """Return which servers belong together, if their known `ids` differ; otherwise an empty string."""
+    for column in zip(*ids.values(), strict=True):
+        clusters: dict[str, list[str]] = {}
+        for server, value in zip(ids, column, strict=True):
+            if value:
+                clusters.setdefault(value, []).append(server)
+        if len(clusters) > 1:
+            listed = "; ".join(" and ".join(servers) for servers in clusters.values())
+            return f"the servers belong to {len(clusters)} different clusters: {listed}"
+    return ""
+
+
+def missing_quorum(status: ClusterStatus) -> str:
+    """Return why `status` shows no quorum that accepts writes; empty if it shows one."""
+    counted = f"{len(status.counting_voters)} of {len(status.voters)} voters count"
+    if status.leader is None:
+        return f"there is no leader; {status.waiting or counted}"
+    if status.failures_tolerated < 0:
+        return f"only {counted}"
+    full = [node.name for node in status.nodes if node.counts and node.disk_full]
+    if len(full) > status.failures_tolerated:
+        return f"too few voters can store writes: the disk is full on {', '.join(full)}"
+    return ""
+
+
+def _failed_read(admin: Admin, timeout_s: float, shards: ShardStatus | None) -> str:
+    """Return the error of a linearizable read, which a majority must confirm. A status may be seconds old."""
+    if shards is not None and shards.refusal:
+        return ""  # that is reported by itself, and says nothing about the quorum
+    # EXISTS is only for a user who may not run TYPE: it takes several keys, so `shard enable` warns of its calls.
+    requests = [("TYPE", _PROBE_KEY), ("EXISTS", _PROBE_KEY)]
+    if shards is not None:  # a follower does not redirect this command
+        slot = next((group.first for group in shards.groups if group.name == shards.group), 0)
+        requests = [("RAFTKV.REVISIONS", f"{_PROBE_KEY}:{hash_tag(slot)}")]
+    for request in requests:
+        try:
+            admin.ask(*request, timeout_s=timeout_s)
+        except (ReplyError, Unreachable) as error:
+            if isinstance(error, ReplyError) and error.code == "NOPERM":
+                continue
+            return f"no majority confirmed a read: {error}"
+        return ""
+    return ""  # a user who may only read the status has to rely on it
+
+
+def survey_nodes(admin: Admin, timeout_s: float) -> Survey:
+    """Return `survey_quorum` with the report of every node that answers."""
+    found = survey_quorum(admin, timeout_s)
+    own = found.status.report
+    reports = {} if own is None else {own.name: own}
+    unanswered = {}
+    nodes = {node.name: node for node in found.status.nodes}
+
+    def note_versions(seen: ClusterStatus, name: str) -> None:
+        """Take a node's versions from its own status, because a leader of release 0.1.0 does not report them."""
+        for row in seen.nodes:
+            if row.name == name and name in nodes:
+                nodes[name] = replace(
+                    nodes[name], release=row.release, version=row.version, max_version=row.max_version
+                )
+
+    def collect(node: NodeStatus) -> None:
+        try:
+            seen = admin.at(node.client).status(timeout_s=timeout_s)
+        except RaftkvError as error:
+            unanswered[node.name] = str(error)
+            return
+        report = seen.report
+        if report is not None and report.name != node.name:
+            unanswered[node.name] = f"{report.name} answers at {node.client}"
+        elif report is not None:
+            reports[node.name] = report
+            note_versions(seen, node.name)
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(collect, [node for node in found.status.nodes if _has_client_port(node, reports)]))
+    status = replace(found.status, nodes=list(nodes.values()))
+    reports = dict(sorted(reports.items()))
+    split = found.split or _split({name: (one.cluster_id, one.founding_id) for name, one in reports.items()})
+    return Survey(status, found.no_quorum, reports, unanswered, time.time(), split, admin.reporter)
+
+
+def _has_client_port(node: NodeStatus, reports: dict[str, NodeReport]) -> bool:
+    """Return whether `node` is yet to be asked, and can be. An embedded node may have no client port."""
+    return node.name not in reports and bool(node.client) and not str(node.client).endswith(":0")

@@ -1,0 +1,73 @@
+"""The text that names the nodes of a cluster: ``host:port,…``, or a URL that may also have a login and options."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+
+from raftkv.client.url import DEFAULT_TIMEOUT_S, Address, Settings, parse_url
+from raftkv.net.addresses import is_numeric
+from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
+
+SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
+CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
+"""The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
+LOOKUP_S = 30.0
+"""How long a command waits for slow name lookups. It runs once, so it has no cached addresses to fall back on."""
+
+
+def as_url(servers: str) -> str:
+    """Return `servers` as a URL."""
+    return servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
+
+
+def in_database(servers: str, db: int) -> str:
+    """Return `servers` with the database `db`."""
+    return f"{as_url(servers)}{'&' if '?' in servers else '?'}db={db}"
+
+
+def at_node(servers: str, address: str) -> str:
+    """Return `servers` with its nodes replaced by `address`, which may be a list. Credentials and options are kept."""
+    if "://" not in servers:
+        return address
+    scheme, _, rest = servers.partition("://")
+    location, question, options = rest.partition("?")
+    credentials, at, nodes = location.rpartition("@")
+    _, slash, path = nodes.partition("/")
+    return f"{scheme}://{credentials}{at}{address}{slash}{path}{question}{options}"
+
+
+def url_of(servers: str) -> str:
+    """Return the URL for `servers`, which is ``host:port,…`` or a URL.
+
+    By default only other groups are discovered, because a command ends before its client could use other nodes.
+    """
+    url = as_url(servers)
+    for option, value in (("discover", "groups"), ("timeout", f"{CALL_TIMEOUT_S:g}")):
+        if f"{option}=" not in url:
+            url += f"{'&' if '?' in url else '?'}{option}={value}"
+    return url
+
+
+def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
+    """Return the client settings for `servers`, which is ``host:port,…`` or a URL.
+
+    Raises:
+        InvalidSettings: `servers` is malformed.
+    """
+    return parse_url(url_of(servers), timeout_s=timeout_s)
+
+
+def in_resolution_order(addresses: Sequence[Address]) -> Iterator[Address]:
+    """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish."""
+    lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
+    waiting, started_s = list(addresses), time.monotonic()
+    while waiting and (elapsed_s := time.monotonic() - started_s) < LOOKUP_S:
+        candidates = waiting if elapsed_s >= GRACE_SECONDS else waiting[:1]
+        ready = next((one for one in candidates if one.host not in lookups or lookups[one.host].done.is_set()), None)
+        if ready is None:
+            lookups[waiting[0].host].done.wait(0.05)
+        else:
+            waiting.remove(ready)
+            yield ready
+    yield from waiting
