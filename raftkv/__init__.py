@@ -17,6 +17,10 @@ For applications::
     connecting.py     `connect` and `connect_async`
     pytest_plugin.py  the `raftkv_cluster` fixture
 
+For the command line::
+
+    admin/            diagnoses a running cluster, changes its members and groups, and moves its data
+
 Inside a node::
 
     raft/             the pure Raft core
