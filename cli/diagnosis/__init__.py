@@ -1,0 +1,1 @@
+"""The former path of `checks`, for `raftkv config check`."""
