@@ -1,6 +1,7 @@
 """Real clients' caches under `emulate_redis`, through a partition and the death of a leader.
 
 node-redis is found through NODE_PATH. RUEIDIS_DIR names a Go module that has rueidis, such as a clone of it.
+OLD_REDIS_PY_DIR names a directory that has redis-py 7.4.
 """
 
 import os
@@ -109,6 +110,18 @@ def test_a_cache_follows_writes_through_a_partition_and_a_failover(caching_clien
             wait_until_cached(get, own, "after the failover")
             cluster.restart(leader)
             wait_until_cached(get_at_leader, leader, "after the failover")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", ["installed", "old"])
+def test_redis_py_survives_the_invalidation_of_a_large_cache(release, monkeypatch):
+    with Cluster(1, emulate_redis="7.4") as cluster:
+        if release == "old":
+            monkeypatch.setenv(
+                "PYTHONPATH", os.environ.get("OLD_REDIS_PY_DIR") or pytest.skip("OLD_REDIS_PY_DIR is not set")
+            )
+        version = run_program([sys.executable, PROGRAMS / "large_cache.py", address_of(cluster.leader)]).stdout
+    assert version.startswith("7.4." if release == "old" else redis.__version__)
 
 
 @pytest.mark.exhaustive

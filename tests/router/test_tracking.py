@@ -30,7 +30,7 @@ def test_a_flush_invalidates_everything_without_names(write):
 
 
 @pytest.mark.parametrize("cause", ["swap", "snapshot", "partition"])
-def test_after_unknown_changes_the_tracked_keys_are_named_too_in_slices(cause):
+def test_after_unknown_changes_the_tracked_keys_are_named_too(cause):
     node = Caching(invalidation_bytes=1_000)
     node.run("MGET a b c")
     if cause == "swap":
@@ -42,7 +42,8 @@ def test_after_unknown_changes_the_tracked_keys_are_named_too_in_slices(cause):
         node.pass_time(1)
         node.pass_time(4_000)
     slices = [pushes for pushes in (node.take(), *node.drain()) if pushes]
-    assert slices == [[ALL, changed("a")], [changed("b")], [changed("c")]]
+    assert slices == [[ALL, changed("a", "b", "c")]]
+    assert not node.router.tracking.keys.size_bytes
 
 
 def test_a_name_stands_for_the_key_in_every_database():
@@ -323,6 +324,17 @@ def test_the_table_evicts_by_invalidating():
 MANY = sorted(f"k{number}" for number in range(3_100))
 READ_MANY = "EXISTS " + " ".join(MANY)
 WRITE_MANY = "MSET " + " 1 ".join(MANY) + " 1"
+
+
+@pytest.mark.parametrize(("budget", "count"), [(1_000, 4), (1 << 30, 1)])
+def test_each_slice_after_unknown_changes_is_the_null_and_one_message(budget, count):
+    """The client may have cached a reply with several of those keys since the previous slice."""
+    node = Caching(invalidation_bytes=budget)
+    node.run(READ_MANY)
+    node.drain()
+    slices = [pushes for pushes in (node.write("SWAPDB 1 2"), *node.drain()) if pushes]
+    assert [null for null, _ in slices] == [ALL] * count
+    assert names_in(named for _, named in slices) == MANY
 
 
 def test_an_unrelated_large_write_invalidates_nothing():

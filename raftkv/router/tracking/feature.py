@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from raftkv.kv.access_log import ANYONE, Writers
+from raftkv.kv.access_log import Writers
 from raftkv.kv.acl.check import may_read_key
 from raftkv.kv.acl.users import User
 from raftkv.kv.batch import SessionBatch
@@ -235,14 +235,13 @@ class Tracking(Feature):
             self._wake()
 
     def _start_invalidating(self, cached: Writers) -> None:
-        steps = self._invalidate(cached, cached)
+        steps = self._invalidate(cached)
         if not self.backlog.fits_first_slice(cached):
             self.backlog.add(steps, cached)
         elif self.backlog.run(steps, cached):
             return
-        keys = set(cached)
         for tracker in self.trackers.values():
-            self._cover_late_keys(tracker, keys & tracker.cached, cached)
+            self._cover_late_keys(tracker, tracker.cached.keys() & cached.keys(), cached)
 
     def _start_broadcast(self, changed: Writers) -> None:
         if self.backlog.run(self._broadcast(changed), changed):
@@ -256,9 +255,9 @@ class Tracking(Feature):
         if any(writers[key] != tracker.connection.id for key in keys):
             self.outbox.add_all(tracker)
 
-    def _invalidate(self, keys: Iterable[bytes], writers: Writers) -> Steps:
-        for key in keys:
-            trackers = self.keys.take(key, writers.get(key, ANYONE))
+    def _invalidate(self, changed: Writers) -> Steps:
+        for key, writer in changed.items():
+            trackers = self.keys.take(key, writer)
             for tracker in trackers:
                 self.outbox.add(tracker, [key])
             yield (KEY_BYTES + len(key)) * (len(trackers) or 1)
@@ -298,8 +297,14 @@ class Tracking(Feature):
     def _invalidate_all(self) -> None:
         """Empty all caches because the changes are unknown, even those of libraries that ignore the null."""
         self._send_nulls()
-        keys = list(self.keys.trackers)
-        self.backlog.add(self._invalidate(keys, {}), keys)
+        for tracker in self.trackers.values():
+            if keys := list(tracker.cached):
+                self.backlog.add(self._name_in_bulk(tracker, keys), keys)
+
+    def _name_in_bulk(self, tracker: Tracker, keys: list[bytes]) -> Steps:
+        for part in _in_parts(keys):
+            self.outbox.add_after_null(tracker, self.keys.take_keys(tracker, part))
+            yield cost_of(part)
 
     def _drop_backlog(self) -> None:
         self.backlog.clear()

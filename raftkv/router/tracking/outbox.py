@@ -42,6 +42,21 @@ class Outbox:
         if messages[-1:] != [None]:
             messages.append(None)
 
+    def add_after_null(self, tracker: Tracker, keys: Sequence[bytes]) -> None:
+        """Invalidate all keys, and name `keys` in the one message that follows the null.
+
+        redis-py before 8.2 recurses for each push, so the messages must be few. But it also fails on a message that
+        names two keys of one cached reply, so its cache must have just been emptied.
+        """
+        if not keys:
+            return
+        match self.messages.get(tracker):
+            case [*_, None, list() as named]:
+                named.extend(keys)
+            case _:
+                self.add_all(tracker)
+                self.add(tracker, keys)
+
     def push(self, trackers: Iterable[Tracker]) -> list[Connection]:
         """Queue the messages of `trackers` after the replies that are ready. Return the connections that get them."""
         pushes: dict[Connection, list[Sequence[Reply]]] = {}

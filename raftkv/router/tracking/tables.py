@@ -36,7 +36,7 @@ class KeyTable:
             self.trackers[key] = {}
             self.size_bytes += _KEY_BYTES + len(key)
         self.trackers[key][tracker] = None
-        tracker.cached.add(key)
+        tracker.cached[key] = None
         self.items += 1
         self.size_bytes += _ITEM_BYTES + len(key)
 
@@ -44,7 +44,15 @@ class KeyTable:
         """Remove and return the trackers of `key`, except the connection `writer`."""
         taken = [tracker for tracker in self.trackers.get(key, ()) if tracker.connection.id != writer]
         for tracker in taken:
-            tracker.cached.remove(key)
+            del tracker.cached[key]
+            self._remove(tracker, key)
+        return taken
+
+    def take_keys(self, tracker: Tracker, keys: Iterable[bytes]) -> list[bytes]:
+        """Remove and return those of `keys` that `tracker` has."""
+        taken = [key for key in keys if key in tracker.cached]
+        for key in taken:
+            del tracker.cached[key]
             self._remove(tracker, key)
         return taken
 

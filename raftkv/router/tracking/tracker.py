@@ -84,7 +84,7 @@ class Tracker(Struct, eq=False):
     no_loop: bool = False
     caching: bool = False
     prefixes: tuple[bytes, ...] = ()
-    cached: set[bytes] = set()
+    cached: dict[bytes, None] = {}
     queued: NamedKeys = field(default_factory=NamedKeys)
     reads: dict[int, TrackedRead] = {}
 
