@@ -7,13 +7,14 @@ import ssl
 import sys
 import tomllib
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http.client import HTTPSConnection
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
 
+import raftkv
 from raftkv.net.loopback import HOST, Ports
 from tests.compat.nodes import free_address
 from tests.compat.release import ROOT
@@ -23,6 +24,9 @@ from tests.waiting import DEADLINE_SECONDS, run_program, wait_until
 NODE = ("-m", "raftkv", "node", "--stop-at-end-of-input", "--config")
 FOUNDERS = ("n1", "n2", "n3")
 NAMES = (*FOUNDERS, "n4", "n5")
+WORKER, WORKER_PASSWORD = "jobs", "the-workers-password"
+WORKER_RULES = "~* &* +@read +@write +@pubsub +@transaction +@scripting +select +ping +time +info +client|setname"
+"""What the job queues need for their data. It does not include CLIENT SETINFO."""
 
 
 @dataclass(frozen=True)
@@ -33,9 +37,13 @@ class Access:
     node_ports: list[int]
     password: str
     ca: Path
+    user: str = ""
+
+    def for_workers(self):
+        return replace(self, user=WORKER, password=WORKER_PASSWORD)
 
     def redis_url(self, database=0):
-        return f"rediss://:{quote(self.password, safe='')}@{HOST}:{self.port}/{database}"
+        return f"rediss://{self.user}:{quote(self.password, safe='')}@{HOST}:{self.port}/{database}"
 
     def python_url(self, database=0):
         return f"{self.redis_url(database)}?ssl_cert_reqs=required&ssl_ca_certs={self.ca}"
@@ -43,7 +51,7 @@ class Access:
     @property
     def raftkv_url(self):
         nodes = ",".join(f"{HOST}:{port}" for port in self.node_ports)
-        return f"raftkvs://default:{quote(self.password, safe='')}@{nodes}?tls_ca={self.ca}"
+        return f"raftkvs://{self.user or 'default'}:{quote(self.password, safe='')}@{nodes}?tls_ca={self.ca}"
 
 
 def _free_ports():
@@ -91,6 +99,8 @@ class Deployment:
         for name in FOUNDERS:
             self.wait_until_ready(name)
         self.settings["initial_cluster_state"] = "existing"
+        with raftkv.connect(self.access(self.ports["n1"]).raftkv_url, timeout=DEADLINE_SECONDS) as client:
+            client.execute("ACL", "SETUSER", WORKER, "on", f">{WORKER_PASSWORD}", *WORKER_RULES.split())
 
     def start(self, name, release=None, **settings):
         """Start a node, from the source of `release` if one is given."""
@@ -108,6 +118,8 @@ class Deployment:
     def stop(self, name):
         """Stop a node. The upgrade guide has those of older releases killed, because their errors would end workers."""
         if self._releases[name] is not None and self.program is NODE:
+            if self.status()["leader"] == name:
+                self.operate("leader", "transfer")
             self.nodes[name].crash()
         else:
             self.nodes[name].stop()

@@ -23,6 +23,9 @@ class Queue(Program):
     is_idle = False
     _goal = 0
 
+    def __init__(self, access, directory):
+        super().__init__(access.for_workers(), directory)
+
     @property
     def path(self):
         return str(self.directory / f"{self.name}.jobs")

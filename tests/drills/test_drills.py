@@ -75,10 +75,7 @@ def embedded(deployment, release=None):
 
 
 def rolling_restart(deployment, wait_for_progress, release=None, **settings):
-    *followers, leader = deployment.followers_then_leader()
-    for name in (*followers, leader):
-        if name == leader:
-            deployment.operate("leader", "transfer")
+    for name in deployment.followers_then_leader():
         deployment.stop(name)
         deployment.start(name, release, **settings)
         deployment.wait_until_ready(name)
@@ -102,9 +99,6 @@ def test_leadership_transfer(deployment, setup):
         for name in deployment.followers_then_leader():
             deployment.operate("leader", "transfer", "--to", name)
             wait_for_progress()
-        deployment.nodes[name].stop()  # a leader that stops makes the transfer itself
-        deployment.start(name)
-        deployment.wait_until_ready(name)
 
 
 @pytest.mark.parametrize("setup", exhaustive(behind_balancer, embedded))
