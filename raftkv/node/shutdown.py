@@ -13,6 +13,7 @@ from raftkv.node.driver import Driver
 from raftkv.node.interfaces import NodeRuntime
 from raftkv.raft import Role
 from raftkv.replica.replica import Replica
+from raftkv.router.frontend.stopping import FINISH_MS
 from raftkv.router.router import Router
 
 POLL_MS: Final = 5
@@ -21,7 +22,7 @@ DRAIN_TIMEOUT_MS: Final = 5_000
 """The longest wait for queued requests and for the leadership transfer. Those that remain are then refused."""
 COMMIT_TIMEOUT_MS: Final = 3_000
 """The further wait for writes that are in the log, which cannot be refused. A stalled cluster does not get it."""
-TRANSFER_AFTER_MS: Final = 1_000
+TRANSFER_AFTER_MS: Final = FINISH_MS + 1_000
 """A leader starts the transfer after this long even if requests remain, because they may never finish."""
 TRANSFER_RETRY_MS: Final = 1_000
 
@@ -48,9 +49,11 @@ class GracefulShutdown:
         elapsed_ms = now_ms - self._started_ms
         self._runtime.submit_requests()
         drained = self._router.drain(elapsed_ms)
+        # When the leader changes, some Sentinel clients drop their connections and resend the writes in flight.
+        is_transfer_due = drained or elapsed_ms > TRANSFER_AFTER_MS
+        if is_transfer_due:
+            self._router.front_end.stop_serving()
         self._driver.wake()
-        # Sentinel clients can reconnect only to the next leader, so they must not wait for other clients.
-        is_transfer_due = drained or self._router.front_end.is_lingering or elapsed_ms > TRANSFER_AFTER_MS
         if elapsed_ms >= DRAIN_TIMEOUT_MS:
             self._end_drain(now_ms, elapsed_ms, drained=drained)
         elif not self._can_transfer():
@@ -59,8 +62,6 @@ class GracefulShutdown:
             self._next_transfer_ms = now_ms + TRANSFER_RETRY_MS
             with contextlib.suppress(Refused, InvalidRequest):
                 self._replica.transfer_leadership(None)
-        if self.finished:
-            self._router.front_end.stop_serving()
 
     def _end_drain(self, now_ms: int, elapsed_ms: int, *, drained: bool) -> None:
         """Refuse what still waits, and finish once the writes in the log have been answered, or will not be soon."""

@@ -34,6 +34,9 @@ from raftkv.router.overload.reply_window import ReplyWindow
 from raftkv.router.stats import Arrival, CommandCounters
 from raftkv.router.transaction_state import ClientTransaction
 
+MAX_NAME_BYTES: Final = 4096
+"""The longest name of a connection or a library. A connection stores four, which no other limit covers."""
+
 
 class _Pending:
     """Marks a reply slot that is still empty. None cannot, because it is a valid reply."""
@@ -112,6 +115,7 @@ class Connection:
         "_sizes",
         "_slots",
         "address",
+        "announced_library",
         "arrivals",
         "at_sentinel",
         "backlog",
@@ -183,6 +187,7 @@ class Connection:
         self.protocol = 2
         self.name = b""
         self.library = self.library_version = b""
+        self.announced_library = b""  # like `library`, but also set by a CLIENT SETINFO that was refused
         self.command = b""  # the name of the latest command
         self.database = 0
         self.freshness = LINEARIZABLE
@@ -251,7 +256,11 @@ class Connection:
         """Whether the client may be raftkv's own. Those of all releases send HELLO, and name no library."""
         if self.is_native or self.command.lower().startswith(b"raftkv."):
             return True
-        return self.has_sent_hello and not self.library
+        return self.has_sent_hello and not self.announced_library
+
+    def announce_library(self, name: bytes) -> None:
+        """Note the name in a CLIENT SETINFO LIB-NAME, whether or not that succeeds."""
+        self.announced_library = name[:MAX_NAME_BYTES]
 
     @property
     def next_database(self) -> int:

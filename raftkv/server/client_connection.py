@@ -187,8 +187,8 @@ class ClientConnection(asyncio.Protocol):
         self._unparsed: list[bytearray] = []  # input that arrived while the output was full
         self._unparsed_bytes = 0
         self.input_bytes = 0  # all buffered input, in the parser and in `_unparsed`
-        self._burst_bytes = 0  # the input since the last read that found the connection idle
-        self.preceding_bytes = 0  # `_burst_bytes` before the latest read
+        self.burst_bytes = 0  # the input since the last read that found the connection idle
+        self.preceding_bytes = 0  # `burst_bytes` before the latest read
         self._reading = True
         self._input_closed = False  # after EOF, a protocol error or `stop_reading`
         self.throttled = False  # waiting in the `ReadThrottle`
@@ -222,11 +222,11 @@ class ClientConnection(asyncio.Protocol):
                 self._draining = (self._draining[0], self._server.time())
             return
         state = self.state
-        self.preceding_bytes = self._burst_bytes
+        self.preceding_bytes = self.burst_bytes
         if state.in_flight or self.input_bytes or state.output_full:
-            self._burst_bytes += len(data)
+            self.burst_bytes += len(data)
         else:
-            self._burst_bytes = len(data)
+            self.burst_bytes = len(data)
             if self._try_fast_path(data):
                 return
         self._skipping = bool(self._parser.skipping)

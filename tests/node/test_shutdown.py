@@ -4,9 +4,9 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from raftkv.kv.replies import OK
-from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, GracefulShutdown
+from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, TRANSFER_AFTER_MS, GracefulShutdown
 from raftkv.raft import Role
-from raftkv.router.frontend.stopping import STOPPING
+from raftkv.router.frontend.stopping import FINISH_MS, STOPPING
 from tests.router.harness import RouterHarness
 
 CLIENTS = range(2, 12)
@@ -38,17 +38,46 @@ def test_a_hung_disk_does_not_prolong_the_drain():
     assert stop(commits=False) == ([[]] + [[STOPPING]] * 9, DRAIN_TIMEOUT_MS + 250)
 
 
-def test_a_leader_does_not_delay_its_transfer_for_a_pipeline_that_continues():
-    harness = RouterHarness()
+def stopping_leader():
+    """Return a leader with a write in flight, the poll of its shutdown, and a mock of its leadership transfer."""
+    harness = RouterHarness(timeout_ms=60_000)
     harness.lead()
     harness.do("INCR n")
     replica = Mock(raft=Mock(role=Role.LEADER, view=Mock(voting=["n2"])))
     shutdown = GracefulShutdown(Mock(), Mock(monotonic_ms=lambda: harness.now_ms), replica, harness.router)
     shutdown.poll()
-    replica.transfer_leadership.assert_not_called()
+    return harness, shutdown.poll, replica.transfer_leadership
+
+
+def test_a_leader_answers_the_last_write_that_it_serves_before_its_transfer():
+    """go-redis's Sentinel client would resend that write to the next leader."""
+    harness, poll, transfer = stopping_leader()
+    harness.pass_time(FINISH_MS - 1)
     harness.do("INCR n")
-    shutdown.poll()
-    replica.transfer_leadership.assert_called_once()
+    for _ in range(2):
+        poll()
+        harness.pass_time(100)
+    transfer.assert_not_called()
+    harness.commit()
+    poll()
+    assert harness.answers() == [1, 2]
+    transfer.assert_called_once()
+
+
+def test_a_leader_serves_no_write_during_its_transfer():
+    harness, poll, transfer = stopping_leader()
+    harness.router.open(2, "", SimpleNamespace(input_bytes=1))
+    harness.commit()
+    poll()
+    transfer.assert_called_once()
+    assert harness.do("INCR n", connection=2) == [STOPPING]
+
+
+def test_a_write_that_never_commits_does_not_prevent_the_transfer():
+    harness, poll, transfer = stopping_leader()
+    harness.pass_time(TRANSFER_AFTER_MS + 1)
+    poll()
+    transfer.assert_called_once()
 
 
 def test_a_write_that_is_still_arriving_after_the_drain_is_refused():

@@ -15,6 +15,23 @@ def leader():
     return node
 
 
+def open_socket(node, **state):
+    """Open connection 2 with a socket."""
+    idle = {"input_bytes": 0, "burst_bytes": 0, "preceding_bytes": 0, "is_read": True}
+    node.router.open(2, "", SimpleNamespace(**idle | state))
+
+
+def open_after_full_buffer(node):
+    open_socket(node, burst_bytes=WRITE_BUFFER_BYTES, preceding_bytes=WRITE_BUFFER_BYTES)
+
+
+def stop_during_request(node):
+    """Leave connection 1 idle, before the next poll would close it."""
+    node.do("GET n")
+    node.router.drain()
+    assert settle(node) == ([None], False)
+
+
 def settle(node, *requests, connection=1):
     """Return the connection's replies, and whether it has been closed."""
     node.ask(*requests, connection=connection)
@@ -39,23 +56,22 @@ def test_a_new_pipeline_closes_its_connection_without_any_effect(requests):
     node = leader()
     node.router.open(2, "")
     settle(node, "SUBSCRIBE c", connection=2)
-    node.router.drain()
+    stop_during_request(node)
     assert settle(node, *requests) == ([], True)
     assert (node.replica.log, node.answers(2)) == ([], [])
 
 
-def test_the_drain_lasts_until_a_discarded_request_has_closed_its_connection():
+def test_a_connection_with_a_discarded_request_is_closed_when_the_drain_ends():
     node = leader()
-    node.router.drain()
+    stop_during_request(node)
     node.ask("INCR n")
-    assert not node.router.drain()
-    assert settle(node) == ([], True)
     assert node.router.drain()
+    assert node.deliveries[-1][-1]
 
 
 def test_local_commands_are_still_answered():
     node = leader()
-    node.router.drain()
+    stop_during_request(node)
     assert settle(node, "PING", "PUBLISH c m") == ([Simple("PONG"), 0], False)
 
 
@@ -89,20 +105,68 @@ def test_nothing_is_served_after_a_refusal():
     assert settle(node) == ([STOPPING, STOPPING], False)
 
 
-@pytest.mark.parametrize(("input_bytes", "preceding_bytes"), [(1, 0), (0, WRITE_BUFFER_BYTES)])
-def test_an_idle_connection_is_served_if_its_pipeline_may_continue(input_bytes, preceding_bytes):
+def test_an_idle_connection_is_closed_while_others_are_still_served():
     node = leader()
-    node.router.open(2, "", SimpleNamespace(input_bytes=input_bytes, preceding_bytes=preceding_bytes))
+    open_socket(node)
+    node.do("INCR n")
+    assert not node.router.drain()
+    assert settle(node, connection=2) == ([], True)
+    assert settle(node) == ([1], False)
+
+
+def test_a_subscriber_stays_connected():
+    node = leader()
+    settle(node, "SUBSCRIBE +switch-master")
+    node.router.drain(FINISH_MS)
+    assert settle(node) == ([], False)
+
+
+@pytest.mark.parametrize("state", [{"input_bytes": 1}, {"is_read": False}])
+def test_a_connection_with_waiting_input_is_not_idle(state):
+    node = leader()
+    open_socket(node, **state)
+    node.router.drain(FINISH_MS)
+    assert settle(node, connection=2) == ([], False)
+
+
+def test_a_request_that_is_followed_by_more_input_is_served():
+    node = leader()
+    open_socket(node, input_bytes=1)
     node.router.drain()
     assert settle(node, "INCR n", connection=2) == ([1], False)
 
 
-def test_a_large_request_is_served_because_its_pipeline_may_have_begun():
-    """redis-py sends the INCR first, and would repeat it after a closed connection."""
+def test_a_pipeline_may_pause_after_a_full_buffer_while_the_node_serves():
     node = leader()
-    settle(node, "INCR n")
+    open_after_full_buffer(node)
     node.router.drain()
-    assert settle(node, "SET k " + "x" * WRITE_BUFFER_BYTES) == ([OK], False)
+    assert settle(node, "INCR n", connection=2) == ([1], False)
+    node.router.front_end.stop_serving()
+    assert settle(node, connection=2) == ([], True)
+
+
+def test_a_large_request_after_an_answered_exec_closes_the_connection():
+    node = leader()
+    open_after_full_buffer(node)
+    large = "SET k " + "x" * WRITE_BUFFER_BYTES
+    node.do("MULTI", large, "EXEC", connection=2)
+    node.router.drain()
+    assert settle(node, connection=2) == ([OK, Simple("QUEUED"), [OK]], False)
+    assert settle(node, large, connection=2) == ([], True)
+    assert len(node.replica.log) == 1
+
+
+@pytest.mark.parametrize(("rule", "name", "code"), [("-client", "redis-py", "NOPERM"), ("+client", "a\x7f", "ERR")])
+def test_a_refused_library_name_still_marks_a_redis_client(rule, name, code):
+    node = leader()
+    settle(node, f"ACL SETUSER jobs on >secret ~* +@read +@write {rule} +client|info")
+    settle(node, "HELLO 3 AUTH jobs secret")
+    (refusal, info), _ = settle(node, f"client SetInfo LIB-NAME {name}", "CLIENT INFO")
+    assert refusal.code == code
+    assert b"lib-name= " in info.text
+    assert settle(node, "BRPOP q 0") == ([], False)
+    node.router.drain()
+    assert settle(node) == ([], True)
 
 
 @pytest.mark.parametrize("greeting", ["HELLO 2", "HELLO 3", "RAFTKV.READ"])
@@ -144,13 +208,12 @@ def test_ioredis_is_refused_after_multi():
     assert settle(node, "INCR n") == ([STOPPING], False)
 
 
-def test_a_wait_after_a_full_buffer_gets_the_error():
-    """It may end a pipeline whose start was answered before it arrived."""
+def test_a_worker_that_waits_after_storing_a_large_result_is_disconnected():
     node = leader()
-    node.router.open(2, "", SimpleNamespace(input_bytes=0, preceding_bytes=WRITE_BUFFER_BYTES))
+    open_after_full_buffer(node)
     settle(node, "BRPOP q 0", connection=2)
     node.router.drain()
-    assert settle(node, connection=2) == ([STOPPING], False)
+    assert settle(node, connection=2) == ([], True)
 
 
 def with_popped_job():
@@ -167,6 +230,7 @@ def test_a_worker_can_record_the_job_that_it_has_just_popped():
     assert settle(node, "SET unacked job", connection=2) == ([OK], False)
     assert settle(node, "BRPOP q 0") == ([], True)
     assert node.router.drain()
+    assert settle(node, connection=2) == ([], True)
 
 
 def test_a_long_job_does_not_hold_up_the_stop():

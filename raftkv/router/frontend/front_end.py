@@ -435,15 +435,15 @@ class FrontEnd:
         self._requests.writes.fail_queued(STOPPING)
         self._requests.reads.fail_all(STOPPING)
 
-    @property
-    def is_lingering(self) -> bool:
-        """Whether a drain is prolonged for requests that come after its start."""
-        return self._stopping is not None and self._stopping.is_lingering
-
     def stop_serving(self) -> None:
-        """Execute no further reads and writes after a drain, because nothing would wait for their replies."""
+        """Execute no further reads and writes after a drain, because their replies might never be delivered."""
         if self._stopping is not None:
             self._stopping.stop_serving()
+            self._close_idle(self._stopping)
+
+    def _close_idle(self, stopping: Stopping) -> None:
+        for connection in list(filter(stopping.closes_idle, self.connections.by_id.values())):
+            self.connections.disconnect(connection)
 
     def drain(self, elapsed_ms: int = 0) -> bool:
         """Advance a graceful shutdown that began `elapsed_ms` ago. Return True once all replies have been delivered."""
@@ -456,8 +456,9 @@ class FrontEnd:
         self._stopping.poll(elapsed_ms)
         if (first and self._replica.leader is None) or self.overload.has_backlog():
             self._stopping.stop_serving()
-        if first or not self._stopping.is_lingering:  # meanwhile, reads must outlast the leadership transfer
+        if first or not self._stopping.is_lingering:  # a request that it serves meanwhile may wait
             self._requests.fail_hopeless(STOPPING, writes=first)
         for connection in filter(lambda connection: connection.output_full, self.connections.by_id.values()):
             connection.mark_dirty()
+        self._close_idle(self._stopping)
         return self.overload.commands == 0 and not self._requests.writes.awaited and self._stopping.is_done

@@ -13,7 +13,8 @@ resend their whole pipeline, even the part that was answered. So the node finish
     begins a pipeline, or is sent alone                     closes the connection, without executing any of it
     arrived before the stop, or may continue a pipeline     serves it until `FINISH_MS`, and refuses it after that
 
-Local commands, such as PING and PUBLISH, are never refused, and close no connection by themselves.
+Local commands, such as PING and PUBLISH, are never refused, and close no connection by themselves. An idle
+connection is closed without waiting for a request, so that its pool replaces it before the next use.
 
 Invariants:
 
@@ -47,7 +48,7 @@ _REPLICATED: Final = {name for name, spec in SPECS.items() if spec.kind is not K
 
 def _resends_only_unanswered(connection: Connection) -> bool:
     """ioredis shares one connection among all its callers, so there may never be a pause between its requests."""
-    return connection.library.startswith(b"ioredis")
+    return connection.announced_library.startswith(b"ioredis")
 
 
 def _would_break_transaction(connection: Connection) -> bool:
@@ -55,7 +56,14 @@ def _would_break_transaction(connection: Connection) -> bool:
     transaction = connection.transaction
     may_watch = bool(transaction.watched) or not connection.is_plain  # its WATCH may be in flight
     has_begun = may_watch or transaction.items is not None
-    return has_begun and (_resends_only_unanswered(connection) or not connection.library)
+    return has_begun and (_resends_only_unanswered(connection) or not connection.announced_library)
+
+
+def _may_continue_after(connection: Connection, burst_bytes: int) -> bool:
+    """Return whether the answered requests, which came in `burst_bytes` of input, may be only part of a pipeline."""
+    if _resends_only_unanswered(connection) or connection.command.lower() == b"exec":
+        return False
+    return burst_bytes >= WRITE_BUFFER_BYTES
 
 
 class Stopping:
@@ -113,7 +121,7 @@ class Stopping:
         if connection in self._refused or _REPLICATED.isdisjoint(names):
             return True
         asks_for_job = requests[0][0].lower() in _BLOCKING
-        if self._may_be_in_pipeline(connection, requests[0]) or (self.awaits_workers and not asks_for_job):
+        if self._may_be_in_pipeline(connection) or (self.awaits_workers and not asks_for_job):
             self._has_served = True
             return True
         if _would_break_transaction(connection):
@@ -124,21 +132,29 @@ class Stopping:
         connection.mark_dirty()
         return False
 
-    def _may_be_in_pipeline(self, connection: Connection, request: Sequence[bytes]) -> bool:
+    def _may_be_in_pipeline(self, connection: Connection) -> bool:
         """The protocol does not mark the end of a pipeline. A request that has waited in the server counts too."""
         socket = self._socket_of(connection.id)
         if connection.output_full or (socket is not None and socket.input_bytes):
             return True
-        if _resends_only_unanswered(connection):
-            return False
         if connection.in_flight:
-            return True
-        fills_buffer = sum(map(len, request)) >= WRITE_BUFFER_BYTES  # redis-py first sends what precedes such a request
-        return (fills_buffer or self._follows_full_buffer(connection)) and connection.command.lower() != b"exec"
+            return not _resends_only_unanswered(connection)
+        return socket is not None and _may_continue_after(connection, socket.preceding_bytes)
 
-    def _follows_full_buffer(self, connection: Connection) -> bool:
+    def closes_idle(self, connection: Connection) -> bool:
+        """Return whether `connection` is idle, and is to be closed now."""
+        if self.awaits_workers or connection.closed or connection.in_flight or connection.output_full:
+            return False
+        if connection.subscribed or connection.pushes:  # it may be waiting for +switch-master
+            return False
+        if connection in self._refused or connection.may_be_native or _would_break_transaction(connection):
+            return False
         socket = self._socket_of(connection.id)
-        return socket is not None and socket.preceding_bytes >= WRITE_BUFFER_BYTES
+        if socket is None:
+            return True
+        if socket.input_bytes or not socket.is_read:
+            return False
+        return not (self._is_serving and _may_continue_after(connection, socket.burst_bytes))
 
     def serves(self, connection: Connection) -> bool:
         """Return whether the connection's next reads and writes are executed."""
@@ -158,6 +174,5 @@ class Stopping:
 
     def _has_only_waited(self, connection: Connection) -> bool:
         """Return whether the connection's only request was a blocking command, which its client can safely resend."""
-        may_end_pipeline = connection.is_pipelining or self._follows_full_buffer(connection)
-        is_alone = not may_end_pipeline or _resends_only_unanswered(connection)
+        is_alone = not connection.is_pipelining or _resends_only_unanswered(connection)
         return is_alone and not connection.in_flight and self._may_hold_job(connection)

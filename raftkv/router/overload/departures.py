@@ -56,8 +56,14 @@ class ClientSocket(Protocol):
 
     input_bytes: int
     """The input that has been read and not submitted."""
+    burst_bytes: int
+    """The input since the last read that found the connection idle."""
     preceding_bytes: int
-    """The input before the latest read, back to the last read that found the connection idle."""
+    """`burst_bytes` before the latest read."""
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the server is waiting for input. Otherwise some may be waiting in the socket."""
 
     def has_hung_up(self) -> bool:
         """Return whether the client has closed its sending side, even if the server has not read that far."""

@@ -153,6 +153,8 @@ class Guard:
             self._write(connection, [substitute], [size], deadline_ms)
             return True
         transaction.request_refused(name)
+        if name == b"client" and len(request) == 4 and b" ".join(request[1:3]).lower() == b"setinfo lib-name":
+            connection.announce_library(request[3])
         if name == b"exec":
             failure = Failure("EXECABORT", f"Transaction discarded because of: {failure.code} {failure.message}")
         connection.reply(failure)

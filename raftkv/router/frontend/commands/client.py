@@ -14,13 +14,11 @@ from raftkv.kv.arguments import SYNTAX_ERROR, integer, parse_integer, printable
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import find_spec, find_subcommand
 from raftkv.kv.replies import OK, Reply, Verbatim, fail
-from raftkv.router.connection import Connection, Handler
+from raftkv.router.connection import MAX_NAME_BYTES, Connection, Handler
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.tracking.commands import TrackingCommands
 
 _NAME: Final = re.compile(rb"[!-~]*")
-_NAME_BYTES: Final = 4096
-"""The longest name of a connection or a library. A connection stores three, which no other limit covers."""
 _SETUP_SUBCOMMANDS: Final = frozenset((b"getname", b"id", b"setinfo", b"setname"))
 _MAX_SETUP_CHANNELS: Final = 10
 _TYPES: Final = (b"normal", b"master", b"replica", b"slave", b"pubsub")
@@ -34,8 +32,8 @@ def set_name(connection: Connection, name: bytes) -> None:
     """
     if not _NAME.fullmatch(name):
         fail("Client names cannot contain spaces, newlines or special characters.")
-    if len(name) > _NAME_BYTES:
-        fail(f"the name has {len(name)} bytes; the limit is {_NAME_BYTES}")
+    if len(name) > MAX_NAME_BYTES:
+        fail(f"the name has {len(name)} bytes; the limit is {MAX_NAME_BYTES}")
     connection.name = name
 
 
@@ -81,10 +79,12 @@ class ClientCommands:
         attribute = args[0].lower()
         if attribute not in (b"lib-name", b"lib-ver"):
             fail(f"Unrecognized option '{shown}'")
+        if attribute == b"lib-name":
+            connection.announce_library(args[1])
         if not _NAME.fullmatch(args[1]):
             fail(f"{shown} cannot contain spaces, newlines or special characters.")
-        if len(args[1]) > _NAME_BYTES:
-            fail(f"{shown} has {len(args[1])} bytes; the limit is {_NAME_BYTES}")
+        if len(args[1]) > MAX_NAME_BYTES:
+            fail(f"{shown} has {len(args[1])} bytes; the limit is {MAX_NAME_BYTES}")
         if attribute == b"lib-name":
             connection.library = args[1]
         else:
