@@ -6,6 +6,7 @@ import pytest
 
 from raftkv.kv.replies import OK, Simple
 from raftkv.router.frontend.stopping import FINISH_MS, STOPPING, WRITE_BUFFER_BYTES
+from tests.router.access.users import Users
 from tests.router.harness import RouterHarness
 
 
@@ -158,7 +159,7 @@ def test_a_large_request_after_an_answered_exec_closes_the_connection():
 
 @pytest.mark.parametrize(("rule", "name", "code"), [("-client", "redis-py", "NOPERM"), ("+client", "a\x7f", "ERR")])
 def test_a_refused_library_name_still_marks_a_redis_client(rule, name, code):
-    node = leader()
+    node = Users()
     settle(node, f"ACL SETUSER jobs on >secret ~* +@read +@write {rule} +client|info")
     settle(node, "HELLO 3 AUTH jobs secret")
     (refusal, info), _ = settle(node, f"client SetInfo LIB-NAME {name}", "CLIENT INFO")

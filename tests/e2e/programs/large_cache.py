@@ -19,7 +19,7 @@ def main(url):
     writer.rpush("jobs", "job")
     assert reader.connection.read_response() == [b"jobs", b"job"]
     assert set(reader.mget(KEYS)) == {None}
-    print(redis.__version__)
+    sys.stdout.write(redis.__version__)
 
 
 if __name__ == "__main__":
