@@ -9,6 +9,7 @@ from raftkv.kv.commands.declaration import tagged_classes
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft import messages
+from tests.compat.release import MACHINE_VERSIONS
 from tests.documents.pages import ROOT
 from tests.kv.driver import Driver
 from tests.kv.newer_commands import add_commands
@@ -23,7 +24,8 @@ def test_the_example_command_works(monkeypatch, tmp_path):
     [code] = re.findall(r"(?ms)^```python\n(.*?)^```$", read("adding-a-command.md"))
     (tmp_path / "example.py").write_text(code, encoding="utf-8")
     example = runpy.run_path(str(tmp_path / "example.py"))
-    assert example["SwapStrings"].since_version == MACHINE_VERSION
+    assert example["SwapStrings"].since_version == max(MACHINE_VERSIONS.values()) + 1
+    example["SwapStrings"].since_version = MACHINE_VERSION  # the next version may not have begun
     add_commands(monkeypatch, example["FAMILY"].specs, tagged_classes(example))
     driver = Driver()
     *replies, missing = driver.write("SET a 1", "SET b 2", "STRSWAP a b", "STRSWAP a c")
