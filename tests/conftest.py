@@ -16,7 +16,7 @@ import structlog
 
 from tests.e2e.forked_nodes import stop_servers
 from tests.kv.redis_server import RedisServer
-from tests.skips import summarize
+from tests.skips import refuse_unlisted, summarize
 from tests.tiers import ROTATION, is_listed_as_long, sample_of
 
 # As in the Makefile: without cached bytecode, every program that a test starts would compile the product again.
@@ -80,6 +80,18 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Fail a test that CI should not skip."""
+    return refuse_unlisted((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Fail a module that CI should not skip."""
+    return refuse_unlisted((yield))
 
 
 def pytest_sessionfinish() -> None:

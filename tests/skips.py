@@ -1,5 +1,6 @@
-"""Condenses the reasons for skipped tests into one line that says what to install."""
+"""Condenses the reasons for skipped tests into one line that says what to install, and lists those that CI accepts."""
 
+import os
 import re
 
 PACKAGES = {
@@ -23,6 +24,26 @@ OTHER_STEPS = {
     r"CLIENT_PYTHON": "set CLIENT_PYTHON (see tests/README.md)",
     r"RAFTKV_VECTORS": "set RAFTKV_VECTORS (see tests/README.md)",
 }
+ACCEPTED = (
+    # Programs that `.ci/run` does not install.
+    "actionlint", "Chromium", "envoy", "etcd's benchmark", "etcdctl", "haproxy", "Helm", "localedef", "OpenSSH",
+    "systemd is not", "zookeeper",
+    # What depends on the machine, its Python or the user.
+    "needs root", "permission to create namespaces", "no IPv6", "inode generations", "file that cannot be read",
+    "does not count what a process reads", "this Python ", "other builds sample strings",
+)  # fmt: skip
+OPTIONAL_VARIABLES = ("CLIENT_PYTHON", "NEWER_REDIS_SERVERS", "RAFTKV_VECTORS", "RUEIDIS_DIR")
+_UNSET = [name for name in OPTIONAL_VARIABLES if not os.environ.get(name)]
+
+
+def refuse_unlisted(report):
+    """With `STRICT_SKIPS`, turn the report of a skip into a failure unless its reason is listed. Return the report."""
+    if os.environ.get("STRICT_SKIPS") and report.skipped and not hasattr(report, "wasxfail"):
+        reason = report.longrepr[2]
+        if not any(words in reason for words in (*ACCEPTED, *_UNSET)):
+            report.outcome = "failed"
+            report.longrepr = f"{reason}; install that in .ci/run, or list the reason in tests/skips.py"
+    return report
 
 
 def summarize(reasons: list[str]) -> str:

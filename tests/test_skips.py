@@ -1,6 +1,8 @@
 """A test run ends with one line about the skipped tests."""
 
-from tests.skips import summarize
+import pytest
+
+from tests.skips import refuse_unlisted, summarize
 
 
 def test_the_line_names_only_what_is_missing():
@@ -11,3 +13,17 @@ def test_the_line_names_only_what_is_missing():
         "apt-get install redis-server; set RAFTKV_VECTORS (see tests/README.md)"
     )
     assert summarize(["needs root"]) == "1 skipped (PYTEST_ARGS=-rs says why)."
+
+
+@pytest.mark.parametrize(
+    ("strict", "reason", "outcome"),
+    [
+        ("1", "could not import 'arq'", "failed"),
+        ("1", "needs root", "skipped"),
+        ("", "could not import 'arq'", "skipped"),
+    ],
+)
+def test_ci_fails_on_a_skip_that_is_not_listed(monkeypatch, strict, reason, outcome):
+    monkeypatch.setenv("STRICT_SKIPS", strict)
+    report = pytest.CollectReport("test_x.py", "skipped", ("test_x.py", 1, reason), [])
+    assert refuse_unlisted(report).outcome == outcome
