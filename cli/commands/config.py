@@ -47,7 +47,7 @@ def check(ctx: click.Context, /, **given: object) -> None:
     """Check that a node could start with these settings.
 
     Validates the whole settings file, each value and their combination, the files that they name, the data directory
-    and its owner, and the addresses. Changes nothing. Exits with 1 if there is a problem.
+    with its owner and its files, and the addresses. Changes nothing. Exits with 1 if there is a problem.
 
     A port that is in use is only a warning, because the node itself may be running. So is an address of another
     machine in a settings file, unless the node has run here.
@@ -79,6 +79,7 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         InvalidSettings: A node would not start.
     """
     # Imported here so that the other commands start without loading the server.
+    from raftkv.server.startup.needed_files import check_files
     from raftkv.server.startup.preflight import check_directory, is_member, listener_problems, why_unwritable
 
     problems: list[str] = []
@@ -87,6 +88,7 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         warnings += filter(None, [tilde_warning(settings.data_dir)])
         try:
             check_directory(settings, settings.data_dir)
+            warnings += check_files(settings.name, settings.data_dir)
         except InvalidSettings as error:
             problems.append(str(error))
     if settings.backup_to is not None and "://" not in settings.backup_to:
@@ -102,13 +104,19 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         warnings += [f"{finding.problem}; {finding.next_step}" for finding in expiring]
         warnings += [f"the certificate is not valid for {host}" for host in tls.contexts.uncovered_hosts]
     has_run_here = is_member(settings.name, settings.data_dir)
+    is_in_use = False
     for number, problem in listener_problems(settings):
         if number == errno.EADDRINUSE:
             warnings.append(f"{problem}; the node will not start unless it is the process that listens there")
+            is_in_use = True
         elif number != errno.EINVAL and may_be_elsewhere and not has_run_here:
             warnings.append(f"{problem}; the node will not start here")
         else:
             problems.append(problem)
+    if is_in_use and not has_run_here and settings.data_dir is not None:
+        warnings.append(
+            f"{settings.data_dir} holds no data; if the node is running, run `raftkv doctor` before it stops"
+        )
     if problems:
         raise InvalidSettings("\n".join(problems))
     return warnings

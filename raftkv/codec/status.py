@@ -116,6 +116,10 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         restore_unconfirmed: If it was restored from a backup and is still alone, the peer addresses in its settings
             that have not answered. The original cluster may run there.
         restore_refusals: Those of them where a node runs that does not accept its credentials, with the reason.
+        missing_files: The files that are missing from its data directory.
+        files_lost: If it refuses writes because its files were deleted, the error that those get.
+        readdressed_peers: The unreachable members for which its setting `cluster` has another address than the stored
+            one, with that other address.
     """
 
     name: str
@@ -142,6 +146,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     restore_unconfirmed: list[str] = []
     restore_refusals: dict[str, str] = {}
     emulate_redis: str = "off"
+    missing_files: list[str] = []
+    files_lost: str = ""
+    readdressed_peers: dict[str, str] = {}
 
 
 class Step(Struct, frozen=True):

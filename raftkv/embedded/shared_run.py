@@ -70,6 +70,8 @@ class SharedRun(Run):
                 on_error.pop_all()
             return connection
         except OSError as error:
+            if (hosted := self._hosted) is not None and self._reader.hosted is not None and self._meeting.is_deleted:
+                return hosted.connect()
             raise ConnectionRefusedError(self._why_not_served()) from error
 
     def _follow_host(self) -> None:
@@ -83,6 +85,11 @@ class SharedRun(Run):
         hosted = self._hosted
         if hosted is not None:
             return hosted.why_not_serving()
+        if self._meeting.is_deleted:
+            return (
+                f"the files of the shared node in {self._data_dir} were deleted; the log of the process that runs it "
+                "says what to do"
+            )
         if self._host_error is not None:
             return f"no process can run the shared node: {self._host_error}"
         return f"the process that runs the node in {self._data_dir} does not serve yet; its log says why"

@@ -144,7 +144,9 @@ class Keeper:
 
     def _queue_update(self) -> None:
         replica, machine, space = self._replica, self._replica.machine, self._replica.space
-        if replica.raft.quarantined is not None:  # the checkpoints and digests may be as wrong as the state
+        if space.files_lost:  # the directory may be empty, and must stay so
+            self._waiting.clear()
+        elif replica.raft.quarantined is not None:  # the checkpoints and digests may be as wrong as the state
             self._waiting.clear()
             self._waiting.append(None)
         elif not replica.ready_to_serve:
@@ -258,6 +260,8 @@ class Keeper:
         replica, was_purging = self._replica, self._purging is not None
         if not replica.ready_to_serve:
             raise Unavailable("this node is rebuilding its state")
+        if replica.space.files_lost:
+            raise Unavailable(replica.space.files_lost)
         self._cancel_queries("the history was purged")
         self._purging, self._purged_machine = replica.raft.log.last, replica.machine
         self._purge_waited_ms, self._purged_index, self._purge_problem = 0, 0, ""

@@ -93,6 +93,8 @@ class Compaction:
         `REPLAY_SECONDS`. That bounds the replay at a restart. The log is compacted when it exceeds the limit,
         and on a nearly full disk whenever that may free a segment.
         """
+        if self._space.files_lost:
+            return
         self._ticks = ticks
         entries = self._replica.machine.applied_index - self._replica.raft.log.begin.index
         size = self._log.size_bytes

@@ -117,6 +117,8 @@ class DiskSpace:
         self.over_quota = False
         self.store_failed = False
         """Whether the state store ran out of space and has not been reopened since."""
+        self.files_lost = ""
+        """Why the node takes no more writes, if it is the only voter and its files have been deleted."""
         self._peers: dict[NodeId, bool] = {}
         """For each connected peer that has a state, whether it accepts writes."""
 
@@ -147,6 +149,8 @@ class DiskSpace:
     @property
     def out_of_space(self) -> str | None:
         """The reason why this node refuses to enlarge the state, or None."""
+        if self.files_lost:
+            return self.files_lost
         if self._log_full or self.low or self.store_failed:
             return DISK_FULL
         if self.over_quota:
@@ -169,7 +173,9 @@ class DiskSpace:
 
     def is_writable(self, size: int = 0) -> bool:
         """Return whether an entry of `size` bytes can be stored and applied at all, if only from the reserve."""
-        return not self.store_failed and (not self._log_full or self._log.room_bytes > size + LOG_MARGIN_BYTES)
+        if self.store_failed or self.files_lost:
+            return False
+        return not self._log_full or self._log.room_bytes > size + LOG_MARGIN_BYTES
 
     @property
     def is_blocked(self) -> bool:

@@ -15,6 +15,7 @@ Lifecycle:
 - `monotonic`: the monotonic clock.
 - `reload`: reloads the TLS files, when they change and at SIGHUP.
 - `next_start`: finds what would fail the next start, and reloads the cluster secret.
+- `deleted_files`: stops the writes of a node whose log has been deleted.
 - `process`: what only a dedicated node process does.
 
 Ports:

@@ -18,7 +18,7 @@ from raftkv import __version__
 from raftkv.backup.manifest import Source, group_map_of
 from raftkv.backup.pages import read_page
 from raftkv.codec.origin import Origin, origin_of
-from raftkv.errors import Busy, InvalidRequest, Unavailable
+from raftkv.errors import Busy, InvalidRequest, StorageError, Unavailable
 from raftkv.kv.state_machine import read_position
 from raftkv.kv.store import Rows
 from raftkv.raft.membership import decode_configuration
@@ -133,7 +133,15 @@ class Exports:
         if export.failure is not None:
             self.end(reader)
             raise Unavailable(export.failure)
-        found = read_page(export.view, export.start)
+        try:
+            found = read_page(export.view, export.start)
+        except StorageError as error:
+            if not self._replica.survives(error):
+                raise
+            self.end(reader)
+            raise Unavailable(
+                "part of the state was in deleted files that this node had not opened; restore an earlier backup"
+            ) from error
         if found is None:
             self.end(reader)
             return None

@@ -1,8 +1,9 @@
 """Rehearses a running node's next start, so that an operator learns of a problem before the restart.
 
-A thread reads the settings and the files that they name again: when one changes, and once a minute. If the credentials
-have changed, it tries them on the connected peers. The only thing that it applies is a new cluster secret, which the
-node then accepts besides the one that it started with.
+A thread reads the settings and the files that they name again when one changes, and compares them with the machine then
+and once a minute. If the credentials have changed, it tries them on the connected peers. It also looks for files that
+are missing from the data directory. The only thing that it applies is a new cluster secret, which the node then accepts
+besides the one that it started with.
 """
 
 from __future__ import annotations
@@ -10,19 +11,24 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import errno
+import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from raftkv.errors import ProtocolError, RaftkvError
+from raftkv.errors import ProtocolError, RaftkvError, StorageError
 from raftkv.events import EventLogger
 from raftkv.polling import polling_thread
 from raftkv.raft.types import NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.startup.join import INQUIRY_SECONDS, OBSERVER, inquire
+from raftkv.server.startup.needed_files import MissingFiles
 from raftkv.server.startup.preflight import check_directory, listener_problems
+from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.identity import IDENTITY_PATHS
+from raftkv.storage.missing_files import described
+from raftkv.storage.wal.replay import LOG_DIRECTORY
 
 POLL_SECONDS: Final = 1.0
 _ROUTINE_POLLS: Final = 60
@@ -37,53 +43,91 @@ class NextStart:
         settings: those that the node runs with.
         peers: returns the addresses of the connected peers. Called in another thread.
         events: the node's logger.
+        find_missing: returns what the data directory lacks. Called in another thread.
     """
 
     def __init__(
-        self, settings: NodeSettings, peers: Callable[[], Mapping[NodeId, Address]], events: EventLogger
+        self,
+        settings: NodeSettings,
+        peers: Callable[[], Mapping[NodeId, Address]],
+        events: EventLogger,
+        find_missing: Callable[[], MissingFiles] = MissingFiles,
     ) -> None:
         self._settings = settings
         self._peers = peers
         self._events = events
         self._credentials = _credentials(settings)
+        self._find_missing = find_missing
+        self._has_settings_files = settings.source is not None or settings.tls is not None
+        self._upcoming: NodeSettings | None = None
+        self._settings_problems: list[str] = []
         self._seen: object = None
+        self._seen_state: object = None
+        self._seen_directories: object = None
+        self._stores: list[Path] = []
+        self.missing = MissingFiles()
         self._polls = 0
         self.problems: list[str] = []
         """The result of the last check."""
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Poll in a thread, so that a slow file system cannot stall the node. Settings without files need none."""
-        if self._settings.source is None and self._settings.tls is None:
+        """Poll in a thread, so that a slow file system cannot stall the node. A node without files needs none."""
+        if not self._has_settings_files and self._settings.data_dir is None:
             yield
             return
         with polling_thread(self.poll, POLL_SECONDS, "raftkv-next-start"):
             yield
 
     def poll(self) -> None:
-        """Check again if a file has changed, or if it is time."""
-        source, tls = self._settings.source, self._settings.tls
-        files = [*(source.files if source else ()), *((tls.cert, tls.key, tls.ca) if tls else ())]
-        versions = [_version(path) for path in files]
+        """Check again what has changed, or is due."""
         self._polls += 1
-        if versions == self._seen and self._polls < (_RETRY_POLLS if self.problems else _ROUTINE_POLLS):
-            return
-        self._seen, self._polls = versions, 0
-        try:
-            problems = self._rehearse()
-        except (RaftkvError, OSError) as error:
-            problems = str(error).splitlines()
+        if self._has_settings_files:
+            self._poll_settings()
+        problems = [*self._settings_problems]
+        if (directory := self._settings.data_dir) is not None:
+            self._poll_data_files(directory)
+            if self.missing.prevent_start:
+                problems.insert(0, f"{described(self.missing.paths)} from {directory}")
         if problems and problems != self.problems:
             self._events.warning("next_start_would_fail", reason="; ".join(problems))
         self.problems = problems
 
-    def _rehearse(self) -> list[str]:
+    def _poll_data_files(self, directory: Path) -> None:
+        """Look for missing files if a directory has changed. Otherwise no file was removed from it."""
+        with suppress(StorageError, OSError):  # the node itself reports a failed disk
+            if (state_version := _version(directory / STATE_PATH)) != self._seen_state:
+                self._stores = sorted((directory / STATE_PATH).glob("gen-*"))
+                self._seen_state = state_version
+            versions = [state_version, *map(_version, (directory, directory / LOG_DIRECTORY, *self._stores))]
+            if versions != self._seen_directories or self._polls % _ROUTINE_POLLS == 0:
+                self.missing = self._find_missing()
+                self._seen_directories = versions
+
+    def _poll_settings(self) -> None:
+        source, tls = self._settings.source, self._settings.tls
+        files = [*(source.files if source else ()), *((tls.cert, tls.key, tls.ca) if tls else ())]
+        versions = [_version(path) for path in files]
+        if versions != self._seen:
+            self._seen, self._upcoming = versions, None
+        elif self._polls % (_RETRY_POLLS if self._settings_problems else _ROUTINE_POLLS):
+            return
+        try:
+            if self._upcoming is None or _has_expired(self._upcoming):
+                self._upcoming = self._read_settings()
+            self._settings_problems = self._rehearse(self._upcoming)
+        except (RaftkvError, OSError) as error:
+            self._settings_problems = str(error).splitlines()
+
+    def _read_settings(self) -> NodeSettings:
+        if self._settings.source is None:
+            return dataclasses.replace(self._settings, called=str)  # loads the TLS files again
+        upcoming = self._settings.source.read()
+        self._accept(upcoming.secret)
+        return upcoming
+
+    def _rehearse(self, upcoming: NodeSettings) -> list[str]:
         running = self._settings
-        if running.source is None:
-            upcoming = dataclasses.replace(running, called=str)  # loads the TLS files again
-        else:
-            upcoming = running.source.read()
-            self._accept(upcoming.secret)
         problems = []
         if (directory := upcoming.data_dir) is not None:
             check_directory(upcoming, directory)
@@ -117,6 +161,13 @@ async def _refusals(settings: NodeSettings, peers: Mapping[NodeId, Address]) -> 
         except (OSError, ProtocolError) as error:
             problems.append(f"the new secret or TLS files do not work with {name}: {error}")
     return problems
+
+
+def _has_expired(settings: NodeSettings) -> bool:
+    """Return whether a certificate of `settings` has expired, which changes no file."""
+    if (tls := settings.tls) is None:
+        return False
+    return min(tls.expires_at, tls.ca_expires_at or tls.expires_at) < time.time()
 
 
 def _credentials(settings: NodeSettings) -> object:

@@ -146,7 +146,7 @@ class Server:
                     if self._reader is not None:
                         StarvationMonitor(self._runtime, io.node.replica, io.node.peers).probe()
                     listening()
-                    io.reporter.next_start = NextStart(settings, io.connected_addresses, self._events)
+                    io.reporter.next_start = NextStart(settings, io.connected_addresses, self._events, io.missing_files)
                     watchers.enter_context(io.reporter.next_start.watching())
                     await log_until_leader(io.node.replica.raft, io.reporter.waiting, self._stop, self._events)
                     await self._stop.wait()
@@ -223,15 +223,7 @@ class Server:
 
     def readdressed_peers(self) -> dict[str, Address]:
         """Return the unreachable members for which `cluster` has another address than the log. Thread-safe."""
-        io, listed = self._io, self._settings.cluster or {}
-        if io is None or self._node is None:
-            return {}
-        return {
-            member.id: listed[member.id]
-            for member in self._node.replica.raft.view.configuration.members
-            if member.id in listed and str(listed[member.id]) != member.peer_address
-            if member.id != self._settings.name and not io.network.connected(member.id)
-        }
+        return {} if self._io is None or self._node is None else self._io.reporter.readdressed_peers()
 
     @property
     def storage_busy(self) -> bool:

@@ -34,9 +34,9 @@ from raftkv.server.next_start import NextStart
 from raftkv.server.node_report import node_report
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.repair import REPAIRING
-from raftkv.server.settings import NodeSettings
+from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.startup.restore_guard import RestoreGuard
-from raftkv.server.waiting import waiting_for
+from raftkv.server.waiting import advice_on_moving, waiting_for
 from raftkv.storage.identity import Identity
 from raftkv.storage.wal.writer import WalWriter
 
@@ -131,6 +131,9 @@ class StatusReporter:
             cluster_id=self._identity.cluster_id.hex(),
             founding_id=replica.machine.founding.hex(),
             start_problems=self._start_problems(),
+            missing_files=[] if self.next_start is None else self.next_start.missing.paths,
+            files_lost=replica.space.files_lost,
+            readdressed_peers={name: str(address) for name, address in self.readdressed_peers().items()},
             restore_unconfirmed=[] if self.restore is None else self.restore.unconfirmed,
             restore_refusals={} if self.restore is None else self.restore.refusals,
         )
@@ -144,7 +147,19 @@ class StatusReporter:
         waiting = waiting_for(self._replica.raft, self._network.connected)
         if waiting and (unrelated := self._network.unrelated_peers()):
             return f"{waiting}; {other_founding(self._identity.node, unrelated[0])}"
+        if waiting and (moved := self.readdressed_peers()):
+            return f"{waiting}. {advice_on_moving(moved)}"
         return waiting
+
+    def readdressed_peers(self) -> dict[str, Address]:
+        """Return the unreachable members for which `cluster` has another address than the log. Thread-safe."""
+        listed = self._settings.cluster or {}
+        return {
+            member.id: listed[member.id]
+            for member in self._replica.raft.view.configuration.members
+            if member.id in listed and str(listed[member.id]) != member.peer_address
+            if member.id != self._settings.name and not self._network.connected(member.id)
+        }
 
     def obstacle_to_leading(self, name: NodeId) -> str:
         """Return why leadership cannot be transferred to the member `name` at present; empty if nothing is known."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from raftkv.events import EventLogger
 from raftkv.raft.node import Raft
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
+from raftkv.server.settings import Address
 
 LOG_DELAY_SECONDS: Final = 1.0
 """Nodes that are started together connect within this time, and log nothing."""
@@ -33,6 +34,15 @@ def waiting_for(raft: Raft, is_connected: Callable[[NodeId], object]) -> str:
     if voters - len(missing) >= majority(voters):
         return ""
     return f"waiting for {names}: an election needs {majority(voters)} of the {voters} voters"
+
+
+def advice_on_moving(moved: Mapping[NodeId, Address]) -> str:
+    """Return what to do if the setting `cluster` has the addresses `moved` for members that do not answer."""
+    listed = ", ".join(f"{name} at {address}" for name, address in moved.items())
+    return (
+        f"The setting cluster has other addresses ({listed}), but is used only to form a cluster. If the members have "
+        f"moved, start each once with --join and the new address of another, here --join {moved[min(moved)]}"
+    )
 
 
 async def log_until_leader(raft: Raft, reason: Callable[[], str], stop: asyncio.Event, events: EventLogger) -> None:

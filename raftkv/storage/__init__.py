@@ -29,6 +29,7 @@ Modules
     `identity`        the node's id, incarnation and cluster id
     `set_aside`       copies the data into a subdirectory that is never deleted
     `damaged`         marks a damaged state store and sets it aside
+    `missing_files`   finds the files that a directory lacks
     `start_record`    the file `history`, which reveals an old copy of the directory
     `restore_marks`   the files that mark a directory as restored from a backup
     `founder_record`  the file that lists the past members of a cluster founded by one node

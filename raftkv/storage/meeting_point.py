@@ -53,6 +53,11 @@ class MeetingPoint:
         self._disk = OsDisk(OsDisk(data_dir.absolute()).root / _FOLDER)
         self._listener: socket.socket | None = None
 
+    @property
+    def is_deleted(self) -> bool:
+        """Whether the folder is gone, so that no process can connect or take over."""
+        return not os.path.exists(self._disk.root)
+
     def try_lock(self) -> DirectoryLock | None:
         """Take the lock, or return None if another holder has it. Raises `StorageError` if the disk fails."""
         with _no_fork, suppress(DirectoryInUse):

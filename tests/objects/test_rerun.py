@@ -112,6 +112,7 @@ def test_a_node_that_failed_on_its_deleted_directory_frees_the_path(tmp_path, at
     first = Node(tmp_path / "data", **at).start()
     count(first)
     delete(tmp_path / "data")
+    first._run._loop.call_soon_threadsafe(first._run._server._runtime.fail, StorageError("the disk failed"))
     first._run._thread.join(30)
     assert first._run.failed
     if same_node:

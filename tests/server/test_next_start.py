@@ -69,6 +69,12 @@ def test_a_broken_file_is_reported_until_it_is_corrected(site, file, text, probl
     assert not problems()
 
 
+def test_unchanged_settings_are_not_read_again(site, monkeypatch):
+    settings, problems = rehearsal(site)
+    monkeypatch.setattr(settings.source, "read", lambda: pytest.fail("the settings were read"))
+    assert not any(problems() for _ in range(50))
+
+
 def test_a_missing_data_directory_is_reported(site):
     """The node could start, but without its data."""
     _, problems = rehearsal(site)

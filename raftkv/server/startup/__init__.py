@@ -2,6 +2,7 @@
 
 - `data_directory`: locks and opens the directory, and recovers the log and the state.
 - `preflight`: compares the settings with the directory and the machine, without changing either.
+- `needed_files`: decides whether a node can start without the files that its directory lacks.
 - `join`: creates the identity of a new node.
 - `founding`: keeps a node from founding a second cluster.
 - `default_ports`: moves a node without settings out of another cluster's way.

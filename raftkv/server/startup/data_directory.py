@@ -102,6 +102,8 @@ class DataDirectory:
             if settings.data_dir is None
             else OsDisk(settings.data_dir, lambda: settings.injected.disk_full)
         )
+        limits = StoreSettings(max_open_files=max_table_files(), quota_bytes=settings.tuning.quota_bytes)
+        self.engine = RocksEngine(self.disk.root, limits)
         self.state: StateDirectory | None = None
         self.activity = _OPENING
         """What the node is doing until it runs, for /readyz."""
@@ -311,9 +313,7 @@ class DataDirectory:
         return stored, state, machine
 
     def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
-        limits = StoreSettings(max_open_files=max_table_files(), quota_bytes=self._settings.tuning.quota_bytes)
-        engine = WriteBackEngine(RocksEngine(self.disk.root, limits))
-        directory = partial(StateDirectory, self.disk, engine, snapshot_meta_of)
+        directory = partial(StateDirectory, self.disk, WriteBackEngine(self.engine), snapshot_meta_of)
         return open_state(self.disk, directory, KvMachine, self._events, only_copy=only_copy)
 
     def close_wal(self) -> None:

@@ -182,6 +182,9 @@ class SimFile:
         self._check()
         return len(self._file.seen)
 
+    def is_deleted(self) -> bool:
+        return False  # no simulated fault deletes the files of a running node
+
     def preallocate(self, size: int) -> None:
         self._check()
         grown = size - len(self._file.seen)

@@ -117,6 +117,19 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Current)
 
 
+def read_current(disk: Disk, path: str) -> Current:
+    """Read the file CURRENT at `path`. Raises the errors of `StateDirectory`."""
+    try:
+        current = _decoder.decode(unwrap(CURRENT_MAGIC, FORMAT_VERSION, read_file(disk, path, MAX_CURRENT_BYTES)))
+        if not _GENERATION.fullmatch(current.generation):
+            raise Damaged(f"it names the generation {current.generation[:40]!r}")
+        return current
+    except (Damaged, Corrupt, Unreadable, ValueError, RecursionError) as error:
+        raise StateDamaged(f"{path} is damaged ({error})") from error
+    except UnknownVersion as error:
+        raise UnknownFormat(f"upgrade raftkv: {path} cannot be used; {error}") from error
+
+
 class StateDirectory:
     """The open state directory of a node. Its methods may be called from any thread.
 
@@ -503,16 +516,9 @@ class StateDirectory:
             self._switch(Current("gen-00000001"))
             return self._current
         try:
-            current = _decoder.decode(
-                unwrap(CURRENT_MAGIC, FORMAT_VERSION, read_file(self._disk, path, MAX_CURRENT_BYTES))
-            )
-            if not _GENERATION.fullmatch(current.generation):
-                raise Damaged(f"it names the generation {current.generation[:40]!r}")
-            return current
-        except (Damaged, Corrupt, Unreadable, ValueError, RecursionError) as error:
-            raise StateDamaged(f"{path} is damaged ({error}): {self._recovery_advice}") from error
-        except UnknownVersion as error:
-            raise UnknownFormat(f"upgrade raftkv: {path} cannot be used; {error}") from error
+            return read_current(self._disk, path)
+        except StateDamaged as error:
+            raise StateDamaged(f"{error}: {self._recovery_advice}") from error
 
     @property
     def _recovery_advice(self) -> str:

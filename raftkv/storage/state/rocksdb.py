@@ -26,9 +26,12 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import shutil
+import tempfile
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
@@ -100,6 +103,8 @@ _SIZE_PROPERTIES: Final = (
 )
 
 _SKIP_LIMIT_REACHED: Final = "Too many internal keys skipped"
+
+_DATA_FILE: Final = re.compile(r"[0-9]{6,}\.(?:sst|blob)")
 
 _READ_FAILURES: Final = (
     "While pread",
@@ -256,6 +261,14 @@ class RocksStore:
         with contextlib.suppress(rocksdict.DbClosedError, RuntimeError):  # another thread may be closing the store
             self._size_bytes = sum(number(part) or 0 for part in _SIZE_PROPERTIES)
         return self._size_bytes
+
+    def data_files(self) -> set[str]:
+        """Return the names of the tables and blob files in use. Thread-safe. Raises `StorageError` once closed."""
+        try:
+            with self._using:
+                return _data_files(self._database)
+        except Exception as error:
+            raise storage_error("list", self.path, error) from error
 
     def _free_bytes(self) -> int:
         return shutil.disk_usage(self.path).free
@@ -435,11 +448,15 @@ class _CollectionScan:
                 store._churned.remember(start, end, page[::-1] if self._backwards else page)
 
 
+def _data_files(database: rocksdict.Rdict) -> set[str]:
+    tables = {PurePath(file["name"]).name for file in database.live_files()}
+    return tables | {file.name for file in blob_files.list_blob_files(database)}
+
+
 def _finish_checkpoint(path: Path) -> bytes | None:
     """Check that the copy in `path` is complete, make it durable, and return its position row."""
     with contextlib.closing(_open(path, _INSPECTING, read_only=True)) as copy:
-        needed = {PurePath(file["name"]).name for file in copy.live_files()}
-        needed.update(file.name for file in blob_files.list_blob_files(copy))
+        needed = _data_files(copy)
         try:
             row: bytes | None = copy.get(STATE_ROW)
         except Exception as error:
@@ -574,9 +591,40 @@ class RocksEngine:
     def __init__(self, root: Path, settings: StoreSettings | None = None) -> None:
         self._root = root
         self._settings = settings
+        self._opened = weakref.WeakValueDictionary[str, RocksStore]()
 
     def open(self, path: str) -> RocksStore:
-        return RocksStore(self._root / path, self._settings)
+        store = self._opened[path] = RocksStore(self._root / path, self._settings)
+        return store
+
+    def needed_files(self, path: str) -> set[str]:
+        """Return the names of the files that the store at `path` needs, at least up to the first missing one.
+
+        The store may be open, here or in another process. Raises `StorageError`.
+        """
+        directory = self._root / path
+        try:
+            names = {"CURRENT", (directory / "CURRENT").read_text("ascii", "replace").strip()}
+        except FileNotFoundError:
+            return {"CURRENT"}
+        except OSError as error:
+            raise storage_error("list", directory, error) from error
+        if (store := self._opened.get(path)) is not None:
+            return names | store.data_files()
+        return names | self._listed_files(directory)
+
+    def _listed_files(self, directory: Path) -> set[str]:
+        """Open links to the store's files, because rocksdict rewrites its own settings even in read-only mode."""
+        try:
+            with tempfile.TemporaryDirectory() as links:
+                for name in filter(self.portable, os.listdir(directory)):
+                    Path(links, name).symlink_to(directory.absolute() / name)
+                with contextlib.closing(_open(Path(links), _INSPECTING, read_only=True)) as database:
+                    return _data_files(database)
+        except StorageError as error:
+            return set(_DATA_FILE.findall(str(error)))
+        except OSError as error:
+            raise storage_error("list", directory, error) from error
 
     @contextlib.contextmanager
     def inspect(self, path: str) -> Iterator[RocksView]:

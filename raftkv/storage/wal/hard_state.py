@@ -62,6 +62,10 @@ class HardStateFile:
         """The number of states written so far, including the initial empty one."""
         return self._current.sequence
 
+    def is_deleted(self) -> bool:
+        """See `File.is_deleted`."""
+        return self._file.is_deleted()
+
     def write(self, state: HardState) -> None:
         """Write `state` to both slots, and return when it is durable.
 

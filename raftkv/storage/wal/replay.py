@@ -185,7 +185,7 @@ def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
         identity=identity_exists(disk),
         manifest=_manifest_status(disk),
         hard_state=_hard_state_status(disk),
-        used=_is_used(disk),
+        used=is_used(disk),
     )
     if action is DirectoryAction.CREATE:
         return _create(disk, settings)
@@ -264,7 +264,7 @@ def _hard_state_status(disk: Disk) -> FileStatus:
     return FileStatus.GOOD if isinstance(found, HardStateSlot) else found
 
 
-def _is_used(disk: Disk) -> bool:
+def is_used(disk: Disk) -> bool:
     """Return whether the directory holds a term, a vote or any log data."""
     slot = inspect_hard_state(disk)
     if isinstance(slot, HardStateSlot) and slot.state != HardState():

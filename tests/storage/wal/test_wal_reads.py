@@ -40,6 +40,9 @@ class HeldFile:
     def path(self) -> str:
         return self._file.path
 
+    def is_deleted(self) -> bool:
+        return False
+
     def read_at(self, offset: int, length: int) -> bytes:
         self._disk.wait_if_held()
         data = self._file.read_at(offset, length)
