@@ -23,7 +23,7 @@ from raftkv.errors import InvalidRequest, InvalidSettings, Undecodable
 from raftkv.events import event_logger
 from raftkv.objects.values import mappings, tagged_json, time_zones, unknown_fields
 from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
-from raftkv.objects.values.refusals import Unstorable, locate, unsupported_note
+from raftkv.objects.values.refusals import Unstorable, locate, locate_in_models, unsupported_note
 from raftkv.objects.values.round_trip import check_round_trip
 from raftkv.objects.values.value_parts import parse, plain_scalar, text, walk, with_defaults
 
@@ -140,9 +140,11 @@ class JsonValues(Generic[Value]):
                 if isinstance(part, float) and not math.isfinite(part):
                     advice = "use None or sys.float_info.max, or store the fields as a dict in an untyped collection"
                     return Unstorable(f"is {part}, which the JSON of a record cannot hold", advice, path)
-        if isinstance(error, Unstorable | msgspec.ValidationError) or self._validate is not None:
+        if isinstance(error, Unstorable | msgspec.ValidationError):
             return error
         with suppress(RecursionError):
+            if self._validate is not None:
+                return locate_in_models(value, self._validate) or error
             return locate(value, _encode_plain if self._kind is not None else tagged_json.encode) or error
         return error
 

@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from enum import Enum
 from pathlib import PurePath
-from typing import get_origin
+from typing import Any, get_origin
 
 import msgspec
 
 from raftkv.errors import InvalidRequest
 from raftkv.objects.values.mappings import all_types_in
-from raftkv.objects.values.pydantic_values import is_model
+from raftkv.objects.values.pydantic_values import fields_of, is_model
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import walk
 
@@ -88,3 +88,34 @@ def locate(value: object, encode: Callable[[object], object]) -> Unstorable | No
         except (ValueError, OverflowError) as error:
             found = Unstorable(f"is out of range: {error}", "convert it with str()", path)
     return found
+
+
+def locate_in_models(value: object, validate: Callable[[object], object]) -> Unstorable | None:
+    """Return the refusal of the innermost field that Pydantic cannot serialize. Its own error names no field."""
+    try:
+        parts = list(walk(validate(value)))
+    except (TypeError, ValueError):  # a validation error does name the field
+        return None
+    model: Any
+    for path, model in reversed(parts):
+        for name, part in fields_of(model).items() if is_model(model) else ():
+            try:
+                model.model_dump_json(include={name}, round_trip=True, warnings=False)
+            except (TypeError, ValueError) as error:
+                refusal = _binary_part(part, model) or Unstorable(f"cannot be serialized: {error}")
+                refusal.inside(f"{path}.{name}")
+                return refusal
+    return None
+
+
+def _binary_part(value: object, model: Any) -> Unstorable | None:
+    if model.model_config.get("ser_json_bytes", "utf8") != "utf8":
+        return None
+    for path, part in walk(value):
+        if isinstance(part, bytes | bytearray) and part.decode(errors="ignore").encode() != part:
+            advice = (
+                f"give {type(model).__name__} the model_config ser_json_bytes='base64' and val_json_bytes='base64', and "
+                "store its existing values again, because that changes how their bytes are read"
+            )
+            return Unstorable("has bytes that are not UTF-8", advice, path)
+    return None
