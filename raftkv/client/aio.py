@@ -24,7 +24,7 @@ from raftkv.client.command import AnyCommand, Awaited, Key, Text, Value
 from raftkv.client.commands import Commands
 from raftkv.client.connection import BaseConnection
 from raftkv.client.options import DEFAULT_VIEW, View
-from raftkv.client.pipeline import any_command, decode_all, raise_error, unwrap, unwrap_transaction
+from raftkv.client.pipeline import any_command, decode_all, unwrap, unwrap_transaction
 from raftkv.client.protocol import (
     CLOSED,
     KEEP_ALIVE_S,
@@ -47,6 +47,7 @@ from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.script import AsyncScript
 from raftkv.client.shards import routing
 from raftkv.client.subscription import ENDED, Message, Missed, decode_event
+from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.client.url import Address
 from raftkv.errors import Busy, InvalidRequest, ProtocolError, Unavailable, WatchFailed
 from raftkv.net.addresses import enable_keepalive, reach
@@ -559,10 +560,12 @@ class AsyncClient(Awaited[Text], Commands, BaseClient):
     ) -> _Result:
         """Run `work` in a transaction, retrying when a watched key changes. See `raftkv.client.Client.transact`."""
         end_s = monotonic() + self._seconds(timeout)
+        reads: list[tuple[bytes, ...]] = []
         while True:
             began_s = monotonic()
             try:
                 async with AsyncTransaction(self, watch, max(end_s - began_s, 0.001), end_s) as transaction:
+                    transaction._previous_reads = reads
                     return await work(transaction)
             except WatchFailed:
                 if 2 * monotonic() - began_s >= end_s:  # another attempt would time out midway and be uncertain
@@ -662,11 +665,11 @@ class AsyncTransaction(BaseTransaction[AsyncClient[Text], _Connection]):
             return
         conn, attempt = self._active
         pool = self._pool
-        commands = self.take()
+        commands = self._end_block()
         try:
             async with self._lock:  # a task that was not awaited may still be reading
                 if error is None:
-                    outcomes = unwrap_transaction(await pool.drive(conn, attempt.commit(commands)))
+                    outcomes = unwrap_transaction(await pool.drive(conn, self._commit_flow(attempt, commands)))
                     self.results = decode_all(outcomes, self._client._decode)
                 else:
                     # Another event loop or process has nothing to undo; let `error` propagate.
@@ -674,8 +677,7 @@ class AsyncTransaction(BaseTransaction[AsyncClient[Text], _Connection]):
                         await pool.drive(conn, attempt.abandon())
         finally:
             self._leave(conn)
-        if error is None:
-            raise_error(commands, self.results)
+        self._raise_outcome(commands, error)
 
     @property
     def now(self) -> AsyncNow[Text]:
@@ -689,15 +691,21 @@ class AsyncTransaction(BaseTransaction[AsyncClient[Text], _Connection]):
             self._pool.give_back(conn)
 
     async def _run_now(self, command: AnyCommand) -> Any:
+        [outcome] = await self._drive_now(lambda attempt: attempt.look(command))
+        return unwrap(outcome, self._client._decode)
+
+    async def _read_now(self, reads: Sequence[AnyCommand], timeout_s: float | None) -> list[Any]:
+        return await self._drive_now(lambda attempt: attempt.read_together(reads, timeout_s))
+
+    async def _drive_now(self, flow: Callable[[Attempt], TransactionFlow]) -> list[Any]:
         async with self._lock:
             conn, attempt = self._require_active()
             try:
-                [outcome] = unwrap_transaction(await self._pool.drive(conn, attempt.look(command)))
+                return unwrap_transaction(await self._pool.drive(conn, flow(attempt)))
             finally:
                 if self._active is None:
                     conn.drop()  # UNWATCH was never sent on it
                     self._pool.give_back(conn)
-        return unwrap(outcome, self._client._decode)
 
 
 class AsyncSubscription(Generic[Text]):

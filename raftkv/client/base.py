@@ -15,13 +15,13 @@ from typing import Any, ClassVar, Generic, Protocol, Self, TypedDict, TypeVar
 
 from raftkv.client.command import AnyCommand, Key, encode, listed
 from raftkv.client.options import View, Views
-from raftkv.client.pipeline import CommandQueue, decode_all, raise_error, unwrap
+from raftkv.client.pipeline import AtomicQueue, CommandQueue, decode_all, raise_error, unwrap
 from raftkv.client.protocol import ClientProtocol, Effect, Outcome, Slot
 from raftkv.client.shards.listeners import GroupListeners
 from raftkv.client.shards.routing import Route
-from raftkv.client.transaction import Attempt
+from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.client.url import check_timeout, parse_url
-from raftkv.errors import Unavailable
+from raftkv.errors import Unavailable, WatchFailed
 from raftkv.slots import routing_slot
 from raftkv.tls.client import FilePath
 
@@ -167,7 +167,7 @@ class BasePipeline(CommandQueue, Generic[_Client]):
         return results
 
 
-class BaseTransaction(CommandQueue, Generic[_Client, _Connection]):
+class BaseTransaction(AtomicQueue, Generic[_Client, _Connection]):
     """The state of a transaction. Inside its block, it has a connection and an `Attempt`."""
 
     def __init__(self, client: _Client, watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
@@ -179,7 +179,7 @@ class BaseTransaction(CommandQueue, Generic[_Client, _Connection]):
         self._end_s = end_s
         self._active: tuple[_Connection, Attempt] | None = None
         self.results: list[Any] = []
-        """The result of each queued command, available after the block."""
+        """The result of each queued command, available after the block. It is empty if objects took part."""
 
     def _enter(self, conn: _Connection, slot: Slot) -> Attempt:
         client = self._client
@@ -187,7 +187,31 @@ class BaseTransaction(CommandQueue, Generic[_Client, _Connection]):
             self._pool.core, slot, self._watch, self._timeout_s, client._view, self._end_s, client._follows
         )
         self._active, self._left = (conn, attempt), False
+        self._participant = None
         return attempt
+
+    def _committer(self) -> _Client:
+        return self._client
+
+    def _end_block(self) -> list[AnyCommand]:
+        """Return the commands to commit."""
+        if self._participant is not None:
+            self._participant.end()
+        return self.take()
+
+    def _commit_flow(self, attempt: Attempt, commands: Sequence[AnyCommand]) -> TransactionFlow:
+        if self._participant is None:
+            return attempt.commit(commands)
+        return self._participant.commit(attempt, self._pool.core, commands)
+
+    def _raise_outcome(self, commands: Sequence[AnyCommand], error: BaseException | None) -> None:
+        """Raise the error of a command, or a conflict that the block has turned into another `error`."""
+        if error is None:
+            raise_error(commands, self.results)
+        elif self._participant is not None and self._participant.has_conflict:
+            is_wrapped = isinstance(error, Exception) and not isinstance(error, WatchFailed)  # as by a TaskGroup
+            if is_wrapped:
+                raise WatchFailed("something that the transaction read has changed; it did not happen") from error
 
     def _require_active(self) -> tuple[_Connection, Attempt]:
         if self._active is None:

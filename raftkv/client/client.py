@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, 
 from raftkv.client.base import BaseClient, BasePipeline, BaseTransaction, ClientOptions
 from raftkv.client.command import AnyCommand, Blocking, Key, Text, Value
 from raftkv.client.commands import Commands
-from raftkv.client.pipeline import any_command, decode_all, raise_error, unwrap, unwrap_transaction
+from raftkv.client.pipeline import any_command, decode_all, unwrap, unwrap_transaction
 from raftkv.client.pool import Connect, Connection, Pool
 from raftkv.client.protocol import ClientProtocol, Effect, Outcome, Slot
 from raftkv.client.script import Script
@@ -138,6 +138,8 @@ class Client(Blocking[Text], Commands, BaseClient):
     ) -> _Result:
         """Run `work` in a transaction, and rerun it whenever a watched key changes before the commit.
 
+        It is also rerun if something changes that it has read through an object's ``using(transaction)``.
+
         Args:
             work: A function that takes the transaction, reads through its ``now`` and queues writes on it.
             watch: Keys to watch.
@@ -150,10 +152,12 @@ class Client(Blocking[Text], Commands, BaseClient):
             WatchFailed: A watched key changed in every attempt. No queued command was applied.
         """
         end_s = time.monotonic() + self._seconds(timeout)
+        reads: list[tuple[bytes, ...]] = []
         while True:
             began_s = time.monotonic()
             try:
                 with Transaction(self, watch, max(end_s - began_s, 0.001), end_s) as transaction:
+                    transaction._previous_reads = reads
                     return work(transaction)
             except WatchFailed:
                 if 2 * time.monotonic() - began_s >= end_s:  # another attempt would time out midway and be uncertain
@@ -304,10 +308,10 @@ class Transaction(BaseTransaction[Client[Text], Connection]):
             return
         conn, attempt = self._active
         pool = self._pool
-        commands = self.take()
+        commands = self._end_block()
         try:
             if error is None:
-                outcomes = unwrap_transaction(pool.drive(conn, attempt.commit(commands)))
+                outcomes = unwrap_transaction(pool.drive(conn, self._commit_flow(attempt, commands)))
                 self.results = decode_all(outcomes, self._client._decode)
             else:
                 # a child forked inside the block has nothing to undo; let `error` propagate
@@ -315,8 +319,7 @@ class Transaction(BaseTransaction[Client[Text], Connection]):
                     pool.drive(conn, attempt.abandon())
         finally:
             self._leave(conn)
-        if error is None:
-            raise_error(commands, self.results)
+        self._raise_outcome(commands, error)
 
     @property
     def now(self) -> Now[Text]:
@@ -331,6 +334,10 @@ class Transaction(BaseTransaction[Client[Text], Connection]):
         conn, attempt = self._require_active()
         [outcome] = unwrap_transaction(self._pool.drive(conn, attempt.look(command)))
         return unwrap(outcome, self._client._decode)
+
+    def _read_now(self, reads: Sequence[AnyCommand], timeout_s: float | None) -> list[Any]:
+        conn, attempt = self._require_active()
+        return unwrap_transaction(self._pool.drive(conn, attempt.read_together(reads, timeout_s)))
 
 
 class Subscription(Generic[Text]):

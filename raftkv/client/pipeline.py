@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Protocol
 
 from raftkv.client.command import LONGEST_WAIT_S, SHORTEST_WAIT_S, AnyCommand, Command, Kind, Queue, Value, encode
 from raftkv.client.commands import Commands
+from raftkv.client.protocol import ClientProtocol
 from raftkv.client.replies import Answer, as_is, decoded
+from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.errors import InvalidRequest, RaftkvError, Refused, Uncertain, Undecodable, UnderReplicated
 
 _STATEFUL = {
@@ -145,3 +147,40 @@ class CommandQueue(Queue, Commands):
         """Remove and return all queued commands."""
         commands, self._commands = self._commands, []
         return commands
+
+
+class Participant(Protocol):
+    """The replicated objects' part in a transaction. See `raftkv.objects.transactions`."""
+
+    @property
+    def has_conflict(self) -> bool:
+        """Whether a read has raised `WatchFailed`."""
+
+    def end(self) -> None:
+        """Refuse further reads and writes."""
+
+    def commit(self, attempt: Attempt, core: ClientProtocol, commands: Sequence[AnyCommand]) -> TransactionFlow:
+        """Like `Attempt.commit`, but without the commands' results."""
+
+
+class AtomicQueue(CommandQueue):
+    """Commands that are applied together. Replicated objects can take part."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._participant: Participant | None = None
+        self._previous_reads: list[tuple[bytes, ...]] = []
+        """What the objects read in the previous attempt. All attempts of one `transact` share the list."""
+
+    def _join(self, create: Callable[[AtomicQueue], Participant]) -> Participant:
+        if self._participant is None:
+            self._participant = create(self)
+        return self._participant
+
+    def _committer(self) -> Any:
+        """Return a client of the cluster that commits the commands, or None if nothing does."""
+        raise NotImplementedError
+
+
+class DeferredWrites(AtomicQueue):
+    """Writes without a connection of their own, which their owner commits later: ``job.writes``."""

@@ -147,6 +147,21 @@ class Attempt:
             return Unavailable(_GONE)
         return Uncertain(f"the connection broke; {command.name} may have happened")
 
+    def read_together(self, reads: Sequence[AnyCommand], timeout_s: float | None) -> TransactionFlow:
+        """Run `reads` immediately, in one round trip. `timeout_s` can only shorten the time allowed."""
+        if self._bound:
+            return Unavailable("the server does not support sessions, which a transaction over objects needs")
+        self._immediate_count += len(reads)
+        return (yield from self._perform(reads, min(self._seconds(), timeout_s or math.inf), self._view))
+
+    def with_kinds(self, commands: Sequence[AnyCommand]) -> TransactionFlow:
+        """Return `commands` with their kinds, asking a node for those that are not known."""
+        core = self._core
+        reason = yield from routing.learn_kinds(core, self._slot, commands, core.clock() + self._seconds())
+        if reason is not None:
+            return Unavailable(f"{reason}; the transaction did not happen within {self._timeout_s:g} s")
+        return [core.with_kind(command) for command in commands]
+
     def abandon(self) -> TransactionFlow:
         """Abort the transaction and clear any WATCH on the connection."""
         if self._bound and self._slot.address is not None:
@@ -166,10 +181,10 @@ class Attempt:
         core = self._core
         deadline_s = core.clock() + self._seconds()
         if core.sessions is not False and not self._bound:
-            reason = yield from routing.learn_kinds(core, self._slot, commands, deadline_s)
-            if reason is not None:
-                return Unavailable(f"{reason}; the transaction did not happen within {self._timeout_s:g} s")
-            result = yield from self._commit_once([core.with_kind(command) for command in commands], deadline_s)
+            known = yield from self.with_kinds(commands)
+            if isinstance(known, RaftkvError):
+                return known
+            result = yield from self._commit_once(known, deadline_s)
             if not _is_unknown(result):
                 return result
             if self._keys:

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from raftkv.client.command import AnyCommand, encode
 from raftkv.client.source import AsyncSource
@@ -23,8 +23,9 @@ from raftkv.objects.dict_scan import read_page, read_whole
 from raftkv.objects.dict_watch import AsyncDictWatch, AsyncListener, Callbacks, Change
 from raftkv.objects.dictionary import MISSING, Changes, DictOperations, Items, require_found
 from raftkv.objects.mixins import mixins_override
-from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations, delete_at
-from raftkv.objects.sets import Member, SetOperations
+from raftkv.objects.sequences import ListOperations, QueueOperations, ValueOperations, Wait, delete_at
+from raftkv.objects.sets import Element, Member, SetOperations
+from raftkv.objects.transactions.binding import Binding, refuse_in_view
 from raftkv.objects.values.json_values import UnknownFields
 from raftkv.objects.write_coalescing import LONG_FIELD_BYTES, MAX_BATCH_BYTES, WriteCoalescer
 
@@ -82,7 +83,7 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         if not orphans:
             return self
         began_s = loop.time()
-        await asyncio.wait(orphans, timeout=self._plain()._seconds(None))
+        await asyncio.wait(orphans, timeout=self._seconds())
         return self._with_remaining_time(began_s, "a cancelled write was still in flight")
 
     def _orphans_in(self, loop: asyncio.AbstractEventLoop) -> set[asyncio.Task[None]]:
@@ -95,7 +96,7 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         Raises:
             Busy: No time remains. `why` is the reason in the message.
         """
-        timeout_s = self._plain()._seconds(None)
+        timeout_s = self._seconds()
         left_s = began_s + timeout_s - asyncio.get_running_loop().time()
         if left_s <= 0:
             raise Busy(f"{why} for {timeout_s:g} s; the call did not happen")
@@ -111,7 +112,7 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         return await super(ReplicatedDict, await self._after_orphans())._transact(attempt)
 
     async def _store(self, field: bytes, stored: bytes) -> None:
-        if len(field) > LONG_FIELD_BYTES or len(field) + len(stored) > MAX_BATCH_BYTES:
+        if len(field) > LONG_FIELD_BYTES or len(field) + len(stored) > MAX_BATCH_BYTES or type(self._where) is Binding:
             await super()._store(field, stored)
             return
         found, loop = self._where.client(), asyncio.get_running_loop()
@@ -152,11 +153,11 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         for key in keys_of(await read_whole(self, with_values=False)).values():
             yield key
 
-    async def scan(self) -> AsyncIterator[tuple[Any, Value]]:
+    async def scan(self, *, prefix: str = "") -> AsyncIterator[tuple[Any, Value]]:
         """Yield the (key, value) pairs page by page, for ``async for``. See `raftkv.ReplicatedDict.scan`."""
         cursor: int | None = 0
         while cursor is not None:
-            cursor, page = await read_page(self, cursor)
+            cursor, page = await read_page(self, cursor, prefix)
             for item in self._decodable(page).items():
                 yield item
 
@@ -179,14 +180,16 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
         return require_found(key, await self._pop(key, default))
 
     @overload
-    async def setdefault(self: ReplicatedDict[_Other | None], key: Key, default: None = None, /) -> _Other | None: ...
+    async def setdefault(
+        self: ReplicatedDict[_Other | None], key: Key, default: None = None, /, *, ttl: float | timedelta | None = None
+    ) -> _Other | None: ...
 
     @overload
-    async def setdefault(self, key: Key, default: Value, /) -> Value: ...
+    async def setdefault(self, key: Key, default: Value, /, *, ttl: float | timedelta | None = None) -> Value: ...
 
-    async def setdefault(self, key: Key, default: Any = None, /) -> Any:
-        """Atomically store `default` if `key` is missing, and return the value of `key`."""
-        return await self._set_default(key, default)
+    async def setdefault(self, key: Key, default: Any = None, /, *, ttl: float | timedelta | None = None) -> Any:
+        """Atomically store `default` if `key` is missing, and return the value of `key`. Only a new item gets `ttl`."""
+        return await self._set_default(key, default, ttl)
 
     async def update(self, items: Items[Value] = (), /, **more: Value) -> None:
         """Store `items` and the keyword arguments atomically. See `raftkv.ReplicatedDict.update`."""
@@ -197,6 +200,7 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
 
         It reports every change after it has been awaited, or its ``async with`` block has been entered.
         """
+        refuse_in_view(self._where, "watch()")
         return AsyncDictWatch(self._where, encode(self._name), self._json, reconnect_timeout)
 
     def on_change(
@@ -206,12 +210,13 @@ class ReplicatedDict(DictOperations[Value], AsyncObject):
 
         It reports every change after its result has been awaited.
         """
+        refuse_in_view(self._where, "on_change()")
         callbacks = Callbacks(self._name, callback, on_missed, awaited=True)
         return callbacks.in_task(AsyncDictWatch(self._where, encode(self._name), self._json, None))
 
-    def batch(self) -> Batch[Value]:
-        """Return an empty `Batch`, which collects changes and writes them atomically."""
-        return Batch(self)
+    def batch(self, *, ttl: float | timedelta | None = None) -> Batch[Value]:
+        """Return an empty `Batch`, which collects changes and writes them atomically. Its values get `ttl`."""
+        return Batch(self, ttl=ttl)
 
 
 class Batch(Changes[Value]):
@@ -224,8 +229,8 @@ class Batch(Changes[Value]):
     If the block raises, nothing is written. Deleting a missing key is not an error.
     """
 
-    def __init__(self, owner: ReplicatedDict[Value]) -> None:
-        super().__init__(owner)
+    def __init__(self, owner: ReplicatedDict[Value], *, ttl: float | timedelta | None = None) -> None:
+        super().__init__(owner, ttl=ttl)
         self._owner: ReplicatedDict[Value] = owner
         self._writing = asyncio.Lock()
 
@@ -248,7 +253,7 @@ class Batch(Changes[Value]):
             InvalidRequest: The changes do not fit in one log entry. Nothing happened.
         """
         owner, loop = self._owner, asyncio.get_running_loop()
-        timeout_s, began_s = owner._plain()._seconds(None), loop.time()
+        timeout_s, began_s = owner._seconds(), loop.time()
         try:
             async with asyncio.timeout(timeout_s):
                 await self._writing.acquire()
@@ -267,7 +272,7 @@ class ReplicatedCounter(CounterOperations, AsyncObject):
     """A replicated signed 64-bit integer that starts at 0: `raftkv.ReplicatedCounter` for asyncio."""
 
 
-class ReplicatedSet(SetOperations, AsyncObject):
+class ReplicatedSet(SetOperations[Element], AsyncObject):
     """A replicated set: `raftkv.ReplicatedSet` for asyncio."""
 
     async def contains(self, member: Member) -> bool:
@@ -278,7 +283,7 @@ class ReplicatedSet(SetOperations, AsyncObject):
         """Return the number of members."""
         return await self._count()
 
-    async def __aiter__(self) -> AsyncIterator[Any]:
+    async def __aiter__(self) -> AsyncIterator[Element]:
         """Iterate over a copy of the members, taken when the iteration starts."""
         for member in await self.copy():
             yield member
@@ -358,3 +363,20 @@ class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
         self, where: Backend, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
     ) -> None:
         super().__init__(where, name, values, unknown_fields)
+
+    if TYPE_CHECKING:  # the spellings of `queue.Queue`, which the operations accept through their decorators
+
+        @overload  # type: ignore[no-overload-impl]
+        async def put(self, value: Value, block: bool = True, timeout: float | None = None) -> None: ...  # noqa: ASYNC109
+        @overload
+        async def put(self, *, item: Value, block: bool = True, timeout: float | None = None) -> None: ...  # noqa: ASYNC109
+
+        @overload  # type: ignore[no-overload-impl]
+        async def put_nowait(self, value: Value) -> None: ...
+        @overload
+        async def put_nowait(self, *, item: Value) -> None: ...
+
+        @overload  # type: ignore[no-overload-impl]
+        async def get(self, timeout: Wait = ..., block_timeout: Wait = ..., *, block: bool | None = None) -> Value: ...  # noqa: ASYNC109
+        @overload
+        async def get(self, block: bool, /, *, timeout: Wait) -> Value: ...  # noqa: ASYNC109

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import timedelta
 from decimal import Decimal
 from numbers import Real
-from typing import Any, Final, Self, SupportsIndex, TypeVar, cast
+from typing import Any, ClassVar, Final, Self, SupportsIndex, TypeVar, cast
 
-from raftkv.client import AsyncClient, Client
+from raftkv.client import AsyncClient, AsyncTransaction, Client, Transaction
 from raftkv.client.aio import AsyncNow
 from raftkv.client.channel import pool_of, timeout_of
 from raftkv.client.command import AnyCommand, Awaited, Blocking, Command, Kind, encode
@@ -25,20 +25,22 @@ from raftkv.client.commands import Commands
 from raftkv.client.operation import AsyncOperations, BlockingOperations
 from raftkv.client.operation import operation as operation
 from raftkv.client.operation import run_blocking as run_blocking
-from raftkv.client.pipeline import CommandQueue
+from raftkv.client.pipeline import CommandQueue, DeferredWrites
 from raftkv.client.replies import Answer
 from raftkv.client.source import AsyncSource, Resolver, Source
 from raftkv.client.url import check_timeout
-from raftkv.errors import InvalidArguments, InvalidRequest, InvalidSettings, RaftkvError
-from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_WRITE_BYTES
+from raftkv.errors import InvalidArguments, InvalidSettings, RaftkvError
 from raftkv.objects import key_locks
+from raftkv.objects.mixins import mixins_override
+from raftkv.objects.transactions.binding import Binding
+from raftkv.objects.transactions.overlay import Overlay
+from raftkv.objects.write_size import check_size
 
-_FRAME_ARGUMENTS: Final = 8
-"""Number of arguments that the client adds to a request."""
 REPR_SECONDS: Final = 1.0
 """Timeout for `repr`, which a debugger may call while the cluster is unreachable."""
 
 _Result = TypeVar("_Result")
+_Object = TypeVar("_Object", bound="Replicated")
 
 
 class BlockingAdapter(Awaited[bytes], Commands):
@@ -62,6 +64,8 @@ Attempt = Callable[[AwaitableClient, CommandQueue], Coroutine[Any, Any, _Result]
 
 class Replicated:
     """Base of all replicated objects, blocking or asyncio. `BlockingObject` documents the arguments."""
+
+    _overlay_class: ClassVar[type[Overlay]]
 
     def __init__(self, where: Backend, name: str) -> None:
         if not isinstance(name, str | bytes | int):
@@ -110,6 +114,8 @@ class Replicated:
 
     def _exclusively(self, part: bytes) -> AbstractAsyncContextManager[None]:
         """Return a context in which no other caller in this process works on `part` of the object."""
+        if type(self._where) is Binding:
+            return nullcontext()
         client = self._where.client()
         lock = key_locks.thread_lock if isinstance(client, Client) else key_locks.task_lock
         return lock((pool_of(client), self._name, part), self._seconds())
@@ -126,6 +132,8 @@ class Replicated:
         """Return the client view for an operation. If `consistent`, its reads are linearizable."""
         client, views = self._where.client(), self._views
         if views is None or views[0] is not client:  # a restarted node has a new client
+            if type(self._where) is Binding:
+                return self._adapt(self._where.view_client(self._timeout_s))
             plain = client.in_bytes()
             if self._timeout_s is not None:
                 plain = plain.within(self._timeout_s)
@@ -148,6 +156,8 @@ class Replicated:
         if len(commands) == 1:
             return [await self._write_one(commands[0])]
         self._check_size(commands)
+        if type(self._where) is Binding:
+            return await self._where.run(commands, self._timeout_s)
         return await self._run_atomically(commands)
 
     async def _write_one(self, command: AnyCommand) -> Any:
@@ -156,15 +166,10 @@ class Replicated:
         return await self._client().run(command)
 
     def _check_size(self, commands: list[AnyCommand]) -> None:
-        arguments = sum([len(command.args) + 1 for command in commands]) + _FRAME_ARGUMENTS
-        size_bytes = sum([sum(map(len, command.args)) for command in commands])
-        if arguments > MAX_ARGUMENTS or size_bytes > MAX_WRITE_BYTES:
-            raise InvalidRequest(
-                f"the write has {size_bytes} bytes in {arguments} arguments, but one log entry holds at most "
-                f"{MAX_WRITE_BYTES} bytes in {MAX_ARGUMENTS} arguments; write less at a time"
-            )
+        check_size(commands)
 
 
+@mixins_override("using")
 class BlockingObject(Replicated, BlockingOperations):
     """Base of the replicated objects with blocking methods.
 
@@ -184,6 +189,23 @@ class BlockingObject(Replicated, BlockingOperations):
     def __init__(self, where: Source, name: str) -> None:
         super().__init__(where, name)
         self._key = encode(name)
+
+    def using(self, transaction: Transaction[Any] | DeferredWrites) -> Self:
+        """Return a view of this object whose reads and writes belong to `transaction`::
+
+            client.transact(lambda t: done.using(t).set(key, todo.using(t).pop(key)))
+
+        The view sees the transaction's earlier writes. The commit applies all of them or none. If something that a view
+        has read has changed, the next read or the commit raises `WatchFailed`, and `transact` runs its function again.
+
+        Args:
+            transaction: That of a client or a lock, inside its block; or a task's ``job.writes``.
+
+        Raises:
+            InvalidRequest: The transaction is not open, or uses another database. For another cluster, or one that is
+                too old, the view's first call raises it.
+        """
+        return _view_in(self, transaction)
 
     def _adapt(self, client: Client[bytes]) -> AwaitableClient:
         return BlockingAdapter(client)
@@ -216,6 +238,8 @@ class BlockingObject(Replicated, BlockingOperations):
         return self._plain().run(Command((command, self._key, argument), Kind.READ, shape))
 
     def __repr__(self) -> str:
+        if type(self._where) is Binding:  # a read would become a condition of the commit
+            return f"{type(self).__name__}({self._name!r}, <in a transaction>)"
         try:
             state = self.within(REPR_SECONDS)._contents_repr()
         except RaftkvError as error:
@@ -227,6 +251,7 @@ class BlockingObject(Replicated, BlockingOperations):
         raise NotImplementedError
 
 
+@mixins_override("using")
 class AsyncObject(Replicated, AsyncOperations):
     """Base of the replicated objects for asyncio.
 
@@ -240,6 +265,10 @@ class AsyncObject(Replicated, AsyncOperations):
     Raises:
         InvalidSettings: `where` is not a node, an asyncio client or a valid URL.
     """
+
+    def using(self, transaction: AsyncTransaction[Any] | DeferredWrites) -> Self:
+        """Return a view of this object in `transaction`. See `raftkv.ReplicatedDict.using`."""
+        return _view_in(self, transaction)
 
     def _adapt(self, client: AsyncClient[bytes]) -> AwaitableClient:
         return client
@@ -260,6 +289,13 @@ class AsyncObject(Replicated, AsyncOperations):
 
     def __repr__(self) -> str:
         return f"raftkv.aio.{type(self).__name__}({self._name!r})"
+
+
+def _view_in(owner: _Object, transaction: object) -> _Object:
+    binding = Binding(owner._where, owner._name, owner._overlay_class, transaction)
+    view = object.__new__(type(owner))
+    object.__setattr__(view, "__dict__", owner.__getstate__() | {"_where": binding})
+    return view
 
 
 def to_seconds(name: str, duration: float | timedelta) -> float:

@@ -5,10 +5,13 @@ from __future__ import annotations
 from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import InvalidRequest
 from raftkv.objects.base import BlockingObject, Replicated, operation
+from raftkv.objects.transactions.overlay import CounterOverlay
 
 
 class CounterOperations(Replicated):
     """Counter operations shared by the blocking and the asyncio class."""
+
+    _overlay_class = CounterOverlay
 
     @operation
     async def add(self, amount: int = 1) -> int:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from raftkv.client.url import LONGEST_TIMEOUT_S
+from raftkv.errors import InvalidArguments
 from raftkv.objects.base import BlockingObject, Replicated
+from raftkv.objects.dict_keys import to_field
 
 PAGE_ITEMS: Final = 500
+_MATCHED_BYTES: Final = 256
+"""The node matches this much of a prefix, because it compiles the pattern for each page."""
 
 Page = dict[bytes, bytes]
 
@@ -34,7 +39,13 @@ async def read_whole(owner: Replicated, *, with_values: bool) -> Page:
     return await client.hgetall(owner.name) if with_values else dict.fromkeys(await client.hkeys(owner.name), b"")
 
 
-async def read_page(owner: Replicated, cursor: int) -> tuple[int | None, Page]:
+async def read_page(owner: Replicated, cursor: int, prefix: str = "") -> tuple[int | None, Page]:
     """Return the cursor of the next page, or None after the last, and the fields at `cursor`. The first is at 0."""
-    cursor, page = await owner._client().hscan(owner.name, cursor, count=PAGE_ITEMS)
+    if not isinstance(prefix, str):
+        raise InvalidArguments(f"prefix has type {type(prefix).__name__}; it must be a string")
+    start = to_field(prefix)
+    pattern = re.sub(rb"[\\*?\[]", rb"\\\g<0>", start[:_MATCHED_BYTES]) + b"*" if start else None
+    cursor, page = await owner._client().hscan(owner.name, cursor, match=pattern, count=PAGE_ITEMS)
+    if len(start) > _MATCHED_BYTES:
+        page = {field: value for field, value in page.items() if field.startswith(start)}
     return cursor or None, page

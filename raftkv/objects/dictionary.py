@@ -36,7 +36,7 @@ from raftkv.client.replies import as_flag, as_integer, as_is, as_string_or_none
 from raftkv.client.source import Source
 from raftkv.coordination.watch import RECONNECT_TIMEOUT_S, Watch
 from raftkv.embedded.listener import Listener, check_callback
-from raftkv.errors import InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
+from raftkv.errors import InvalidArguments, InvalidRequest, ReplyError, Unavailable, Undecodable, WatchFailed
 from raftkv.events import event_logger
 from raftkv.forks import process_flag
 from raftkv.history.moments import moment_of
@@ -57,6 +57,9 @@ from raftkv.objects.dict_cache import item_key, scalar_in, unchanged_scalars
 from raftkv.objects.dict_keys import Key, sought_field, to_field, to_key
 from raftkv.objects.dict_scan import read_locally, read_page
 from raftkv.objects.dict_watch import Callbacks, Change, DictWatch
+from raftkv.objects.mixins import mixins_override
+from raftkv.objects.transactions.binding import refuse_in_view
+from raftkv.objects.transactions.keyed_overlays import DictOverlay
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 if TYPE_CHECKING:
@@ -65,6 +68,8 @@ if TYPE_CHECKING:
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
 Items = Mapping[Any, Value] | Iterable[tuple[Any, Value]]
+Storable = dict[Any, Any] | list[Any] | Value
+"""A value, or a dict or list that converts to the value type."""
 
 MISSING: Final[Any] = object()
 """Sentinel for a missing value or an omitted default."""
@@ -87,8 +92,11 @@ _events: Final = event_logger()
 _Decision = Callable[[bytes | None], Awaitable[bytes | None]]
 
 
+@mixins_override("get_many")
 class DictOperations(Replicated, Generic[Value]):
     """Dict operations shared by the blocking and the asyncio class."""
+
+    _overlay_class = DictOverlay
 
     _cells: Mapping[Any, Cell] = MappingProxyType({})
     """This dict's table in its node's cache (see `dict_cache`). It is valid only while `_has_cells[0]` is 1."""
@@ -135,6 +143,17 @@ class DictOperations(Replicated, Generic[Value]):
             page.clear()
         self._warn_of(left_out)
         return items
+
+    @operation
+    async def get_many(self, keys: Iterable[Key], /, *, consistent: bool = False) -> dict[Any, Value]:
+        """Return the items of those `keys` that exist, at one moment and in one request. See `copy` for `consistent`."""
+        check_iterable("keys", keys)
+        if isinstance(keys, str | bytes):
+            raise InvalidArguments("keys is a single key; pass a list of keys")
+        sought = {field: key for key in keys if (field := sought_field(key)) is not None}
+        found = await self._client(consistent).hmget(self._name, sought) if sought else []
+        pairs = zip(sought, found, strict=True)
+        return {sought[field]: self._json.read(field, stored) for field, stored in pairs if stored is not None}
 
     def _decodable(self, fields: Mapping[bytes, bytes], *, peek: bool = False) -> dict[Any, Value]:
         items, others = self._decode_all(fields, peek=peek)
@@ -183,6 +202,7 @@ class DictOperations(Replicated, Generic[Value]):
             InvalidRequest: `when` is invalid, or outside the nodes' history. The message names the earliest moment.
             Unavailable: No node could rebuild it.
         """
+        refuse_in_view(self._where, "at()")
         request, client = ReadHash(moment_of(when), encode(self._name)), self._where.client()
         settings = settings_of(client)
         if self._where.node is None:
@@ -335,10 +355,13 @@ class DictOperations(Replicated, Generic[Value]):
         await changes._flush(self)
 
     @operation
-    async def compare_and_set(self, key: Key, expected: Value | None, value: Value) -> bool:
+    async def compare_and_set(
+        self, key: Key, expected: Value | None, value: Value, *, ttl: float | timedelta | None = None
+    ) -> bool:
         """Store `value` if `key` currently holds `expected`, and return whether it was stored.
 
-        An `expected` of None matches both a missing key and a stored null. Writes to other keys do not affect it. It removes the key's expiry, as `set` does.
+        An `expected` of None matches both a missing key and a stored null. Writes to other keys do not affect it.
+        `ttl` is as for `set`, so None removes the key's expiry.
 
         Raises:
             WatchFailed: The key changed in every attempt until the timeout. Nothing was stored.
@@ -350,7 +373,8 @@ class DictOperations(Replicated, Generic[Value]):
                 return None
             return stored if found is None else self._json.encode(value, found, field)
 
-        return await self._replace(field, decide, self._guess(expected), None) is not None
+        ttl_ms = None if ttl is None else _milliseconds(ttl)
+        return await self._replace(field, decide, self._guess(expected), ttl_ms) is not None
 
     def _guess(self, expected: Value | None) -> bytes | None:
         """Return how `expected` is probably stored, which saves a read; `MISSING` if there is no telling."""
@@ -366,7 +390,7 @@ class DictOperations(Replicated, Generic[Value]):
     async def modify(
         self,
         key: Key,
-        function: Callable[[Any], Any],
+        function: Callable[[Value], Storable[Value] | Awaitable[Storable[Value]]],
         default: Value | None = None,
         *,
         ttl: float | timedelta | None = None,
@@ -394,8 +418,8 @@ class DictOperations(Replicated, Generic[Value]):
         expiry = _KEEP_TTL if ttl is None else _milliseconds(ttl)
 
         async def decide(found: bytes | None) -> bytes:
-            value = deepcopy(default) if found is None else self._json.decode(found)
-            result = function(value)
+            value: Any = deepcopy(default) if found is None else self._json.decode(found)
+            result: Any = function(value)
             if awaited and inspect.isawaitable(result):
                 result = await result
             if result is None and not (value == default if found is None else self._json.reads_as(found, value)):
@@ -457,12 +481,14 @@ class DictOperations(Replicated, Generic[Value]):
         stored, _ = await self._write(CommandQueue().hget(self._name, field).hdel(self._name, field))
         return default if stored is None else self._json.take(stored, field)
 
-    async def _set_default(self, key: Key, default: Any) -> Any:
-        stored = self._json.encode(default)
-        _, stored = await self._write(
-            CommandQueue().hsetnx(self._name, to_field(key), stored).hget(self._name, to_field(key))
-        )
-        return self._json.read(to_field(key), stored)
+    async def _set_default(self, key: Key, default: Any, ttl: float | timedelta | None = None) -> Any:
+        stored, field, queue = self._json.encode(default), to_field(key), CommandQueue()
+        if ttl is None:
+            queue.hsetnx(self._name, field, stored)
+        else:
+            queue.run(_compare_and_set(encode(self._name), field, None, stored, _milliseconds(ttl)))
+        _, stored = await self._write(queue.hget(self._name, field))
+        return self._json.read(field, stored)
 
     async def _update(self, items: Items[Value], more: Mapping[str, Value]) -> None:
         changes = Changes(self)
@@ -476,8 +502,9 @@ class DictOperations(Replicated, Generic[Value]):
 class Changes(Generic[Value]):
     """Buffered changes to a dict, written atomically as one log entry. Base of both `Batch` classes."""
 
-    def __init__(self, owner: DictOperations[Value]) -> None:
+    def __init__(self, owner: DictOperations[Value], *, ttl: float | timedelta | None = None) -> None:
         self._owner = owner
+        self.__ttl_ms = None if ttl is None else _milliseconds(ttl)
         self._changes: dict[bytes, bytes | None] = {}
         self._copies: dict[bytes, Value] = {}
         """The buffered values that must keep the unknown fields of those that they replace."""
@@ -516,6 +543,8 @@ class Changes(Generic[Value]):
             queue = CommandQueue()
             if stored:
                 queue.hset(owner.name, mapping=stored)
+                if self.__ttl_ms is not None:
+                    queue.hpexpire(owner.name, self.__ttl_ms, *stored)
             if deleted:
                 queue.hdel(owner.name, *deleted)
             if queue:
@@ -640,15 +669,17 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         """Return the current values, in the order of the keys. One that does not match the type raises `Undecodable`."""
         return dict_views.Values(self)
 
-    def scan(self) -> Iterator[tuple[Any, Value]]:
+    def scan(self, *, prefix: str = "") -> Iterator[tuple[Any, Value]]:
         """Yield the (key, value) pairs page by page, so that neither the first pair nor memory depends on the size.
 
         Unlike `items`, this is not one moment. An item that exists throughout appears once, and one that is added or
         removed meanwhile may or may not. Items that do not match the value type are left out, as in `copy`.
+
+        With `prefix`, it yields only the string keys that begin with that text. The node still visits every item.
         """
         cursor: int | None = 0
         while cursor is not None:
-            cursor, page = run_blocking(read_page(self, cursor))
+            cursor, page = run_blocking(read_page(self, cursor, prefix))
             yield from self._decodable(page).items()
 
     def _peek(self) -> dict[Any, object]:
@@ -688,14 +719,16 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         return require_found(key, run_blocking(self._pop(key, default)))
 
     @overload
-    def setdefault(self: ReplicatedDict[_Other | None], key: Key, default: None = None, /) -> _Other | None: ...
+    def setdefault(
+        self: ReplicatedDict[_Other | None], key: Key, default: None = None, /, *, ttl: float | timedelta | None = None
+    ) -> _Other | None: ...
 
     @overload
-    def setdefault(self, key: Key, default: Value, /) -> Value: ...
+    def setdefault(self, key: Key, default: Value, /, *, ttl: float | timedelta | None = None) -> Value: ...
 
-    def setdefault(self, key: Key, default: Any = None, /) -> Any:
-        """Atomically store `default` if `key` is missing, and return the value of `key`."""
-        return run_blocking(self._set_default(key, default))
+    def setdefault(self, key: Key, default: Any = None, /, *, ttl: float | timedelta | None = None) -> Any:
+        """Atomically store `default` if `key` is missing, and return the value of `key`. Only a new item gets `ttl`."""
+        return run_blocking(self._set_default(key, default, ttl))
 
     # the base has five overloads
     def update(self, items: Items[Value] = (), /, **more: Value) -> None:  # type: ignore[override]
@@ -724,6 +757,7 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         `Unavailable` after `reconnect_timeout` seconds without a node. After either, and after a restart of its node,
         it can be iterated again.
         """
+        refuse_in_view(self._where, "watch()")
         return DictWatch(self._where, self._key, self._json, reconnect_timeout)
 
     def on_change(
@@ -734,12 +768,13 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
         It waits out any outage, and a restart of its node. Exceptions of the callbacks are logged. Where changes were
         missed or cannot be decoded, it calls ``on_missed()``, or else logs a warning, and continues.
         """
+        refuse_in_view(self._where, "on_change()")
         callbacks = Callbacks(self._name, callback, on_missed)
         return callbacks.in_thread(DictWatch(self._where, self._key, self._json, None))
 
-    def batch(self) -> Batch[Value]:
-        """Return an empty `Batch`, which collects changes and writes them atomically."""
-        return Batch(self)
+    def batch(self, *, ttl: float | timedelta | None = None) -> Batch[Value]:
+        """Return an empty `Batch`, which collects changes and writes them atomically. Its values get `ttl`."""
+        return Batch(self, ttl=ttl)
 
     def _contents_repr(self) -> str:
         count = len(self)

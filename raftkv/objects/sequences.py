@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from datetime import timedelta
 from functools import wraps
-from typing import Any, Final, Generic, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Self, TypeVar, overload
 
 from raftkv.client.command import SHORTEST_WAIT_S
 from raftkv.client.pipeline import CommandQueue
@@ -28,9 +28,11 @@ from raftkv.objects.base import (
     to_seconds,
 )
 from raftkv.objects.mixins import mixins_override
+from raftkv.objects.transactions.list_overlay import ListOverlay
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 Value = TypeVar("Value")
+Wait = float | timedelta | None
 _P = ParamSpec("_P")
 _Method = Callable[_P, Coroutine[Any, Any, Value]]
 
@@ -49,6 +51,8 @@ _NO_WAIT: Final = _Omitted(0.0)
 
 class ValueOperations(Replicated, Generic[Value]):
     """Operations shared by lists and queues."""
+
+    _overlay_class = ListOverlay
 
     def __init__(self, where: Backend, name: str, values: type[Value] | None, unknown: UnknownFields = None) -> None:
         super().__init__(where, name)
@@ -437,8 +441,8 @@ class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
         jobs.put({"send": "letter"})
         job = jobs.get(timeout=60)
 
-    Delivery is at most once: a value goes to one consumer and is not redelivered if that consumer crashes. For retries,
-    run one of the Redis job queues that the manual lists. The arguments are those of `ReplicatedList`.
+    Delivery is at most once: a value goes to one consumer and is not redelivered if that consumer crashes. To keep it,
+    take it in a transaction with `using`, or use `raftkv.Tasks`. The arguments are those of `ReplicatedList`.
     """
 
     @overload
@@ -453,3 +457,20 @@ class ReplicatedQueue(QueueOperations[Value], _Values[Value]):
         self, where: Source, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
     ) -> None:
         super().__init__(where, name, values, unknown_fields)
+
+    if TYPE_CHECKING:  # the spellings of `queue.Queue`, which the operations accept through their decorators
+
+        @overload  # type: ignore[no-overload-impl]
+        def put(self, value: Value, block: bool = True, timeout: float | None = None) -> None: ...
+        @overload
+        def put(self, *, item: Value, block: bool = True, timeout: float | None = None) -> None: ...
+
+        @overload  # type: ignore[no-overload-impl]
+        def put_nowait(self, value: Value) -> None: ...
+        @overload
+        def put_nowait(self, *, item: Value) -> None: ...
+
+        @overload  # type: ignore[no-overload-impl]
+        def get(self, timeout: Wait = ..., block_timeout: Wait = ..., *, block: bool | None = None) -> Value: ...
+        @overload
+        def get(self, block: bool, /, *, timeout: Wait) -> Value: ...

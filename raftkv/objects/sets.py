@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
-from typing import Any, Final, Self, cast
+from types import GenericAlias
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
 
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_flag
@@ -17,8 +18,25 @@ from raftkv.objects import edit_scripts
 from raftkv.objects.base import AsyncObject, BlockingObject, Replicated, check_iterable, operation, run_blocking
 from raftkv.objects.dict_keys import Key, plain_key
 from raftkv.objects.mixins import mixins_override
+from raftkv.objects.transactions.keyed_overlays import SetOverlay
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.json_values import JsonValues
+
+if TYPE_CHECKING:
+    import typing_extensions
+
+    Element = typing_extensions.TypeVar("Element", bound=Key, default=Any)
+
+    class _Typed(Generic[Element]): ...
+
+else:
+    Element = TypeVar("Element")
+
+    class _Typed:
+        """`Generic` as a real base would break subclasses that list it before the set."""
+
+        __class_getitem__ = classmethod(GenericAlias)
+
 
 Member = Key
 _JSON: Final[JsonValues[Any]] = JsonValues(None)
@@ -26,11 +44,13 @@ _JSON: Final[JsonValues[Any]] = JsonValues(None)
 
 @mixins_override("union", "intersection", "difference", "symmetric_difference", "issubset", "issuperset", "isdisjoint")
 @mixins_override("intersection_update", "difference_update", "symmetric_difference_update")
-class SetOperations(Replicated):
+class SetOperations(Replicated, _Typed[Element]):
     """Set operations shared by the blocking and the asyncio class."""
 
+    _overlay_class = SetOverlay
+
     @operation
-    async def add(self, member: Member) -> bool:
+    async def add(self, member: Element) -> bool:
         """Add `member` and return whether it is new. Only one concurrent caller gets True."""
         return await self._write(CommandQueue().sadd(self._name, _stored(member))) == [1]
 
@@ -115,7 +135,7 @@ class SetOperations(Replicated):
             raise KeyError(member)
 
     @operation
-    async def pop(self) -> Any:
+    async def pop(self) -> Element:
         """Remove and return an arbitrary member.
 
         Raises:
@@ -124,10 +144,10 @@ class SetOperations(Replicated):
         [stored] = await self._write(CommandQueue().spop(self._name))
         if stored is None:
             raise KeyError(f"{self._name} is empty")
-        return _JSON.decode(stored)
+        return cast("Element", _JSON.decode(stored))
 
     @operation
-    async def copy(self, *, consistent: bool = False) -> set[Any]:
+    async def copy(self, *, consistent: bool = False) -> set[Element]:
         """Return an atomic copy as a plain set. If `consistent`, the read sees every write acknowledged before it."""
         return await self.__members(consistent)
 
@@ -176,7 +196,7 @@ def _on_copy(
 
 @mixins_override("__or__", "__and__", "__sub__", "__xor__", "__ror__", "__rand__", "__rsub__", "__rxor__")
 @mixins_override("__ior__", "__iand__", "__isub__", "__ixor__", "__le__", "__lt__", "__ge__", "__gt__")
-class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
+class ReplicatedSet(SetOperations[Element], BlockingObject, Collection[Element]):
     """A replicated set, whose members have the types of a `ReplicatedDict`'s keys::
 
         online = ReplicatedSet(node, "online")
@@ -231,7 +251,7 @@ class ReplicatedSet(SetOperations, BlockingObject, Collection[Any]):
         stored = _sought(member)
         return stored is not None and bool(self._read_scalar(b"SISMEMBER", stored, as_flag))
 
-    def __iter__(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[Element]:
         return iter(self.copy())
 
     def __len__(self) -> int:

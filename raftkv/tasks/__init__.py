@@ -19,6 +19,7 @@ The worker::
 
     worker.py     the supervisor, which decides what to claim, run, report and give back
     claims.py     the commands with which it claims
+    conflicts.py  runs a task again if what it has read through views has changed
     backlog.py    imports or reports the queued tasks that it does not know
     health.py     its HTTP probes
     pool.py       starts, replaces and ends its child processes

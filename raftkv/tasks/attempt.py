@@ -24,6 +24,8 @@ class Attempt(Struct, frozen=True, array_like=True):
     arguments: bytes
     number: int
     timeout_ms: int
+    conflicts: int = 0
+    """How often this worker has given it back after a conflict."""
 
     def ending(self, command: bytes, *words: bytes) -> tuple[bytes, ...]:
         """Return the request that applies `command` to this attempt."""
@@ -36,8 +38,8 @@ class Attempt(Struct, frozen=True, array_like=True):
 
 
 class AttemptEnd(Struct, frozen=True, array_like=True):
-    """`request` ends the attempt. If the child `holds_locks` for it, it waits until the cluster has answered that."""
+    """`request` ends the attempt. If the child `waits`, it does so until the cluster has answered that."""
 
     request: tuple[bytes, ...]
-    holds_locks: bool
+    waits: bool
     memory_bytes: int

@@ -1,8 +1,9 @@
 """A worker's child process, which imports the application and runs one attempt at a time.
 
 It receives an `Attempt` and answers with an `AttemptEnd`, whose request the supervisor sends. If it holds locks for that
-request, it releases them once the supervisor sends an empty message. An empty message of its own says that it is ready:
-at its start, and after such a release.
+request, it releases them once the supervisor sends an empty message. It also waits for that message if the task read
+through views, because its next task could otherwise conflict with this commit. An empty message of its own says that it
+is ready: at its start, and after such a wait.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from raftkv.embedded.node import Node
 from raftkv.embedded.run import borrow_nodes
 from raftkv.tasks.app import load
 from raftkv.tasks.attempt import Attempt, AttemptEnd
+from raftkv.tasks.conflicts import has_read_check
 from raftkv.tasks.execution import Executor
 from raftkv.tasks.guard import MARK_VARIABLE
 from raftkv.tasks.resources import resident_bytes
@@ -68,12 +70,12 @@ def main(path: str, work: Connection, sockets: Connection, nodes: Sequence[str],
                 for stream in (sys.stdout, sys.stderr):
                     with suppress(OSError, ValueError, AttributeError):
                         stream.flush()
-                work.send_bytes(
-                    encoder.encode(AttemptEnd(request, locks is not None, resident_bytes() if measure else 0))
-                )
-                if locks is not None:
+                waits = locks is not None or has_read_check(request)
+                work.send_bytes(encoder.encode(AttemptEnd(request, waits, resident_bytes() if measure else 0)))
+                if waits:
                     runner.run(asyncio.to_thread(work.recv_bytes))  # the loop renews the leases of asyncio locks
-                    locks.release()
+                    if locks is not None:
+                        locks.release()
                     work.send_bytes(b"")
 
 

@@ -101,7 +101,7 @@ class Child:
         """When the attempt started."""
         self.attempts = self.memory_bytes = 0
         self.covers: int | None = None
-        """The fence of the attempt for whose commit it holds locks."""
+        """The fence of the attempt for whose commit it waits."""
         self.exit_s = math.inf
         """Once it is dismissed, the time by which it must have exited."""
         self._guard, self._mark = guard, os.urandom(8).hex()
@@ -139,7 +139,7 @@ class Child:
             outcome = _outcomes.decode(data)
         except msgspec.DecodeError:  # the task has written to the pipe
             raise EOFError from None
-        if self.attempt is not None and outcome.holds_locks:
+        if self.attempt is not None and outcome.waits:
             self.ready, self.covers = False, self.attempt.fence
         self.attempt, self.attempts, self.memory_bytes = None, self.attempts + 1, outcome.memory_bytes
         return outcome.request

@@ -12,15 +12,19 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any, Final
 
+from raftkv.client.command import AnyCommand
 from raftkv.coordination.grants import Custodian
 from raftkv.errors import InvalidArguments
+from raftkv.objects.transactions.commit import hidden_write
+from raftkv.objects.transactions.workspace import Workspace
 from raftkv.server.settings import Limits
 from raftkv.tasks.app import TasksOperations
-from raftkv.tasks.attempt import COMPLETE, FAIL, POSTPONE, Attempt
+from raftkv.tasks.attempt import COMPLETE, FAIL, POSTPONE, RELEASE, Attempt
+from raftkv.tasks.conflicts import MAX_RERUNS, read_check
 from raftkv.tasks.control import Fail, Postponed, Retry, SoftTimeout
 from raftkv.tasks.django_connections import renewed_connections
 from raftkv.tasks.handle import text
-from raftkv.tasks.job import RUNNING, Job
+from raftkv.tasks.job import RUNNING, Job, JobWrites
 from raftkv.tasks.link import OwnClient
 from raftkv.tasks.locks import AttemptLocks
 from raftkv.tasks.signature import is_call
@@ -49,7 +53,8 @@ class Executor:
 
     def run(self, attempt: Attempt) -> tuple[tuple[bytes, ...], AttemptLocks | None]:
         """Run `attempt`. Return the request that ends it, and any locks to release once that is answered."""
-        job = Job(text(attempt.id), attempt.number, attempt.fence, name=text(attempt.name))
+        writes = JobWrites(self._own.client)
+        job = Job(text(attempt.id), attempt.number + attempt.conflicts, attempt.fence, writes, text(attempt.name))
         Custodian.current = locks = AttemptLocks(job, self._own)
         request = contextvars.copy_context().run(self._request, attempt, job, locks)
         if request[0] == COMPLETE and locks.any:
@@ -74,13 +79,16 @@ class Executor:
                 words = [task.signature().encode_result(self._call(task, job, lambda: task.function(*args, **kwargs)))]
             finally:
                 job.writes.end()
+            read_checks = _read_checks(job.writes)
         except BaseException as error:  # SystemExit, too, only fails the attempt
+            if (views := job.writes._participant) is not None and views.has_conflict:
+                return attempt.ending(RELEASE) if attempt.conflicts < MAX_RERUNS else _failure(attempt, error, None)
             return _failure(attempt, error, task.given.get("retry_on"))
         try:
             checks = [] if job.writes.inherited else locks.checks()
         except Exception as error:
             return _failure(attempt, error, None)
-        for command in (*job.writes.take(), *checks):
+        for command in (*read_checks, *job.writes.take(), *checks):
             words += (b"%d" % len(command.args), *command.args)
         size = sum(map(len, words))
         if len(words) > _MAX_WORDS or size > _LIMITS.max_entry_bytes:  # a node would close the supervisor's connection
@@ -107,6 +115,16 @@ class Executor:
                 raise
             return result
         raise failure or RuntimeError("a hook suppressed the exception of another hook, so the attempt is incomplete")
+
+
+def _read_checks(writes: JobWrites) -> list[AnyCommand]:
+    """Return the check of what the task has read through views. Raise the error that prevents their commit, if any."""
+    workspace = writes._participant
+    if not isinstance(workspace, Workspace):
+        return []
+    if (error := workspace.failure or hidden_write(writes.since(0))) is not None:
+        raise error
+    return [read_check(workspace.snapshot.seen)] if workspace.snapshot.seen else []
 
 
 def _soft_timeout(soft_ms: int) -> SoftTimeout:

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import os
 import threading
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from raftkv.client.command import AnyCommand
-from raftkv.client.pipeline import CommandQueue
+from raftkv.client.pipeline import AtomicQueue, DeferredWrites, Participant
 from raftkv.errors import InvalidRequest
 
 
-class JobWrites(CommandQueue):
+class JobWrites(DeferredWrites):
     """The commands that commit with an attempt. A thread or coroutine may outlive that, so late ones are refused."""
 
-    def __init__(self) -> None:
+    def __init__(self, client: Callable[[], object] | None = None) -> None:
         super().__init__()
+        self._client = client
         self._lock = threading.Lock()
         self._ended = False
         self._process = os.getpid()
@@ -46,10 +48,25 @@ class JobWrites(CommandQueue):
                 )
             return super().run(command)
 
+    def _committer(self) -> Any:
+        return None if self._client is None else self._client()
+
+    def _join(self, create: Callable[[AtomicQueue], Participant]) -> Participant:
+        if self.inherited:
+            raise InvalidRequest(
+                "an object cannot commit with the task, because this process was forked from the task's"
+            )
+        with self._lock:
+            if self._ended:
+                raise InvalidRequest("the task has already ended; wait for background work before returning")
+            return super()._join(create)
+
     def end(self) -> None:
         """Refuse further commands."""
         with self._lock:
             self._ended = True
+        if self._participant is not None and not self.inherited:
+            self._participant.end()
 
 
 @dataclass(frozen=True)
@@ -60,10 +77,10 @@ class Job:
 
     Attributes:
         id: The task's id, which is the same in every attempt.
-        attempt: The number of this attempt, from 1.
+        attempt: The number of this attempt, from 1, plus its reruns after conflicts at this worker.
         fence: A number that grows with every attempt. Another system can use it to refuse a stale attempt.
         writes: Takes the client's commands, such as ``job.writes.incr("n")``. They are applied together with the
-            result, or not at all, so they return nothing.
+            result, or not at all, so they return nothing. Objects join them with ``using(job.writes)``.
         name: The task's name.
     """
 

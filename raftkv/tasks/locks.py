@@ -31,6 +31,7 @@ from raftkv.coordination.backend import RETRY_S, Backend
 from raftkv.coordination.grants import Custodian
 from raftkv.coordination.keeper import KeptLease
 from raftkv.errors import InvalidRequest, LockLost, RaftkvError, Refused, ReplyError, Uncertain
+from raftkv.objects.transactions.commit import ViewWrite
 from raftkv.tasks.control import Deadlock, Postponed
 from raftkv.tasks.handle import text
 from raftkv.tasks.job import Job
@@ -261,6 +262,8 @@ def _check_sections(hold: _Hold) -> None:
     written: set[tuple[bytes, ...]] = set()
     for section in hold.sections if len(hold.sections) > 1 else ():
         for command in section:
+            if type(command) is ViewWrite:  # a view does see the earlier writes
+                continue
             overwrites = command.name in _OVERWRITES or command.name in _COUNTED_OVERWRITES
             if overwrites and not written.isdisjoint(_targets(command)):
                 raise InvalidRequest(

@@ -36,6 +36,7 @@ from raftkv.tasks.attempt import COMPLETE, FAIL, POSTPONE, RELEASE, Attempt
 from raftkv.tasks.backlog import BacklogWatcher
 from raftkv.tasks.children import Child
 from raftkv.tasks.claims import Claims
+from raftkv.tasks.conflicts import ConflictCounts, has_read_check, pre_check
 from raftkv.tasks.cron import fire_schedules
 from raftkv.tasks.handle import text
 from raftkv.tasks.link import Link, Mailbox, OwnClient
@@ -116,6 +117,7 @@ class Worker:
         self._postponed: deque[tuple[float, Attempt]] = deque()
         """The attempts that a cluster at machine version 2 could not postpone, each with the time to give it back."""
         self._reports: list[Report] = []
+        self._conflicts = ConflictCounts()
         self._held: set[int] = set()
         """The fences of the attempts in hand."""
         self._lease: Lease | None = None
@@ -234,6 +236,8 @@ class Worker:
         if attempt is not None:
             took_s = monotonic() - child.started_s
             self._task_s += (min(took_s, PREFETCH_S * self._concurrency) - self._task_s) / 4
+            if request[0] == RELEASE or has_read_check(request):
+                self._conflicts.add(attempt)
             self._reports.append((attempt, request))
         if child.idle:
             self._pool.recycle(child)
@@ -280,7 +284,7 @@ class Worker:
                 child.release_locks()
             elif self._backlog and child.idle:
                 try:
-                    child.start(self._backlog[0][1])
+                    child.start(self._conflicts.recall(self._backlog[0][1]))
                 except OSError:
                     self._died(child)
                 else:
@@ -333,6 +337,8 @@ class Worker:
         for attempt, request in self._reports:
             # With its fence a report needs no session, so it is sent like a read, unless resending it is costly.
             kind = Kind.READ if sum(map(len, request)) < _LARGE_BYTES else Kind.WRITE
+            if (check := pre_check(attempt, request)) is not None:
+                calls.append((Command(check, kind, as_is), partial(self._pre_checked, lease, attempt)))
             calls.append((Command(request, kind, as_is), partial(self._reported, lease, attempt, request)))
         self._reports, self._reported_s = [], now_s
         if now_s >= self._check_s:
@@ -442,8 +448,15 @@ class Worker:
             self._pool.kill(child)
             self._held.discard(attempt.fence)
 
+    def _pre_checked(self, lease: Lease, attempt: Attempt, outcome: object) -> None:
+        """An error is left to the commit, which makes the same check."""
+        if outcome is None:
+            self._conflicts.discard(attempt)
+        elif lease is self._lease and outcome == b"OK":
+            self._held.discard(attempt.fence)
+
     def _reported(self, lease: Lease, attempt: Attempt, request: tuple[bytes, ...], outcome: Any) -> None:
-        if lease is not self._lease:
+        if lease is not self._lease or (request[0] == COMPLETE and attempt.fence not in self._held):
             return
         if _is_rejection(outcome) and self._report_otherwise(lease, attempt, request, outcome):
             return

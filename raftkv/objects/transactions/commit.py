@@ -1,0 +1,189 @@
+"""Commits a client's transaction that has views, as one log entry.
+
+=================================================  ===================
+the transaction                                    sends
+=================================================  ===================
+only read                                          nothing
+read nothing, and wrote to one object              those writes
+read one item of a dict, and replaced it           RAFTKV.HCAS
+any other                                          `scripts.COMMIT`
+=================================================  ===================
+
+A script does not roll back, so no write of a view may fail once the first has run. The overlays rule out sizes and
+overflows, and the script first checks permissions and types. The quota and the cost limits undo the whole script.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from typing import Any, Final
+from weakref import WeakSet
+
+from raftkv.client.command import AnyCommand, Command, Kind
+from raftkv.client.protocol import ClientProtocol
+from raftkv.client.replies import as_is
+from raftkv.client.transaction import Attempt, TransactionFlow
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Uncertain, UnderReplicated, WatchFailed
+from raftkv.objects.transactions import scripts
+from raftkv.objects.transactions.queries import MAX_CALL_WORDS, Args
+from raftkv.objects.transactions.snapshot import CONFLICT
+from raftkv.objects.write_size import check_size
+
+_GUARDS: Final = ("RAFTKV.LOCK.CHECK", "RAFTKV.TASK.CHECK")
+"""These roll back a transaction only from outside a script."""
+_NOT_IN_SCRIPTS: Final = ("EVAL", "FCALL", "RAFTKV.EXEC", "RAFTKV.IMPORT", "RAFTKV.REVISIONS", "RAFTKV.TASK.COMPLETE")
+"""The beginnings of their names."""
+_TYPE_PROBES: Final = {b"HSET": b"HLEN", b"RPUSH": b"LLEN", b"LPUSH": b"LLEN", b"LTRIM": b"LLEN"}
+"""For the writes that read nothing first: a read that fails if they would."""
+
+_script_senders: Final[WeakSet[ClientProtocol]] = WeakSet()
+"""The clients that have sent the script's source, and now try its SHA1 first."""
+
+
+class ViewWrite(Command[Any, Any]):
+    """A write of a view, as opposed to a command that the program queued itself."""
+
+    __slots__ = ()
+
+
+def commit(
+    attempt: Attempt, core: ClientProtocol, commands: Sequence[AnyCommand], seen: Mapping[Args, Any]
+) -> TransactionFlow:
+    """Apply `commands` if the read set `seen` still holds. The result is empty, or an error."""
+    guards = [command for command in commands if command.name in _GUARDS]
+    others = [command for command in commands if command.name not in _GUARDS]
+    if not others or (not seen and _fail_together(others)):
+        outcome = yield from _send(attempt, [*commands])
+        return outcome if isinstance(outcome, RaftkvError) else []
+    if any(command.kind is Kind.UNKNOWN for command in others):
+        known = yield from attempt.with_kinds(others)
+        if isinstance(known, RaftkvError):
+            return known
+        others = known
+    if (refusal := _refusal(others) or hidden_write(others)) is not None:
+        return refusal
+    short = _as_compare_and_set(others, seen)
+    if short is None and core in _script_senders:
+        short = (b"EVALSHA", scripts.COMMIT_SHA1, *_script_words(core, others, seen))
+    if short is not None:
+        outcome = yield from _send(attempt, [*guards, Command(short, Kind.WRITE, as_is)])
+        if not _needs_source(outcome):
+            return _result(outcome)
+    script = (b"EVAL", scripts.COMMIT, *_script_words(core, others, seen))
+    outcome = yield from _send(attempt, [*guards, Command(script, Kind.WRITE, as_is)])
+    if not isinstance(outcome, RaftkvError):
+        _script_senders.add(core)
+    return _result(outcome)
+
+
+def _send(attempt: Attempt, commands: list[AnyCommand]) -> TransactionFlow:
+    """Return the replies, or the first error."""
+    try:
+        check_size(commands)
+    except InvalidRequest as error:
+        return error
+    outcomes = yield from attempt.commit(commands)
+    if isinstance(outcomes, RaftkvError):
+        return outcomes
+    return next((outcome for outcome in outcomes if isinstance(outcome, RaftkvError)), outcomes)
+
+
+def _needs_source(outcome: object) -> bool:
+    """Return whether a short form was refused without effect, for a reason that may not apply to EVAL."""
+    is_refused = isinstance(outcome, ReplyError) and outcome.code in ("NOSCRIPT", "NOPERM")
+    return is_refused and scripts.OTHERS_APPLIED not in str(outcome)
+
+
+def _result(outcome: list[Any] | RaftkvError) -> list[Any] | RaftkvError:
+    if isinstance(outcome, UnderReplicated):  # it replaces the reply, which may have reported a conflict
+        return Uncertain(f"{outcome}; the transaction has happened unless it met a conflict")
+    if isinstance(outcome, RaftkvError):
+        return outcome
+    return [] if outcome[-1] == 1 else WatchFailed(CONFLICT)
+
+
+def _fail_together(commands: list[AnyCommand]) -> bool:
+    """Return whether `commands` are writes to one object, which a key of the wrong type would stop all or none of."""
+    return all(
+        type(command) is ViewWrite
+        and command.args[1] == commands[0].args[1]
+        and (command.args[0] != b"DEL" or commands[0].args[0] == b"DEL")
+        for command in commands
+    )
+
+
+def _refusal(commands: list[AnyCommand]) -> InvalidRequest | None:
+    """Return the error for a command of the program that a script cannot run."""
+    for command in commands:
+        if type(command) is ViewWrite:
+            continue
+        if command.kind in (Kind.NODE, Kind.OTHER) or command.name.startswith(_NOT_IN_SCRIPTS):
+            return InvalidRequest(f"{command.name} cannot be in a transaction with objects; nothing happened")
+        if len(command.args) > MAX_CALL_WORDS:
+            return InvalidRequest(
+                f"{command.name} has more than {MAX_CALL_WORDS} arguments, the limit in a transaction with objects; "
+                "nothing happened"
+            )
+    return None
+
+
+def hidden_write(commands: Sequence[AnyCommand]) -> InvalidRequest | None:
+    """Return an error if the program changed an object with a command of its own, and then through a view.
+
+    The view has not seen that change, so its write could fail, or remove another value than it has returned.
+    """
+    changed: dict[bytes, str] = {}
+    for command in commands:
+        if type(command) is not ViewWrite:
+            if not command.kind.harmless and not command.name.startswith("RAFTKV."):
+                keys = command.args[1:] if command.name in ("DEL", "UNLINK") else command.args[1:2]
+                changed |= dict.fromkeys(keys, command.name)
+        elif (key := command.args[1]) in changed:
+            return InvalidRequest(
+                f"the transaction changes {key.decode(errors='replace')!r} with {changed[key]} and then through a "
+                "view, which cannot see that command; nothing happened, so use the view for both"
+            )
+    return None
+
+
+def _as_compare_and_set(commands: list[AnyCommand], seen: Mapping[Args, Any]) -> Args | None:
+    """Return the RAFTKV.HCAS that is equivalent to the whole transaction, if there is one."""
+    args = commands[0].args
+    read = (b"HGET", *args[1:3])
+    if len(commands) > 1 or type(commands[0]) is not ViewWrite or seen.keys() != {read}:
+        return None
+    if args[0] == b"HSET" and len(args) == 4:
+        condition = () if seen[read] is None else (b"IFSHA256", sha256(seen[read]).hexdigest().encode())
+        return (b"RAFTKV.HCAS", *args[1:], *condition)
+    return args if args[0] == b"RAFTKV.HCAS" else None
+
+
+def _script_words(core: ClientProtocol, commands: list[AnyCommand], seen: Mapping[Args, Any]) -> list[bytes]:
+    """Return the keys and the arguments of `scripts.COMMIT`."""
+    first_writes: dict[bytes, bytes] = {}
+    permissions: dict[Args, Args] = {}
+    calls: list[bytes] = []
+    for command in commands:
+        args = command.args
+        if type(command) is ViewWrite:
+            first_writes.setdefault(args[1], args[0])
+            if args[:2] not in permissions:  # they depend only on the command and its key
+                permissions[args[:2]] = (*args[:2], *[b""] * len(args[2:6]))
+        else:
+            permissions[args] = args
+            calls.append(scripts.MAY_FAIL)
+        calls += scripts.counted(args)
+    read_keys = dict.fromkeys([read[1] for read in seen])
+    probes = [
+        (_TYPE_PROBES[name], key) for key, name in first_writes.items() if name in _TYPE_PROBES and key not in read_keys
+    ]
+    # A declared key needs the permission to write it, so those that were only read are declared only for routing.
+    keys = first_writes | read_keys if core.map.is_split else first_writes
+    words = [*scripts.counted(keys), *scripts.read_set_words(seen), b"%d" % len(permissions)]
+    for args in permissions.values():
+        words += scripts.counted(args)
+    words.append(b"%d" % (len(probes) + len(commands)))
+    for args in probes:
+        words += scripts.counted(args)
+    return words + calls

@@ -1,0 +1,119 @@
+"""The replies to the reads of one transaction.
+
+Invariant: they all held at one moment. So a function never sees an inconsistent state, and a transaction that only reads
+needs no commit. A new read moves that moment to the present, or raises `WatchFailed` if an earlier reply has changed.
+
+Several commands show one moment if the *versions* of their objects are the same before and after them. A version is the
+key's revision, and for a dict also its length, because an item can expire without changing the revision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, Final
+
+from raftkv.client.pipeline import unwrap
+from raftkv.errors import WatchFailed
+from raftkv.objects.transactions.queries import Args, Query, combine
+from raftkv.objects.transactions.scripts import counted
+
+Send = Callable[[Sequence[Args]], Awaitable[list[Any]]]
+"""Sends linearizable reads in one round trip, and returns their replies or raises the first error."""
+
+CONFLICT: Final = "something that the transaction read has changed; it did not happen"
+
+_ELEMENT_BYTES: Final = 512
+"""Reading one more element costs about as much as this many more bytes."""
+_MAX_REPEATED_BYTES: Final = 8 << 10
+"""A new read repeats a snapshot up to this size. For a larger one, it first checks whether any object has changed."""
+
+
+class Snapshot:
+    """`previous` holds the reads of the attempt before this one. They are fetched together with the first read, so that
+    a long reader finishes beside busy writers."""
+
+    def __init__(self, previous: list[Args]) -> None:
+        self.seen: dict[Args, Any] = {}
+        """The read set: the replies that the transaction has used."""
+        self._previous = previous
+        self._replies: dict[Args, Any] = {}
+        """Those, and the prefetched ones."""
+        self._size_bytes = 0
+        self._versions: dict[Args, Any] = {}
+        """The replies to `_version_reads` at the snapshot's moment, if they are known for all objects."""
+
+    async def read(self, reads: Sequence[Args], send: Send) -> list[Any]:
+        """Return the replies to `reads`, and add them to the read set."""
+        missing = [read for read in dict.fromkeys(reads) if read not in self._replies]
+        if missing and not await self._extend(missing, send):
+            await self._refresh(missing, send)
+        replies = [self._replies[read] for read in reads]
+        self.seen.update(zip(reads, replies, strict=True))
+        return replies
+
+    async def _extend(self, reads: list[Args], send: Send) -> bool:
+        """Add `reads` without repeating the earlier ones. Return False if an object may have changed."""
+        if not self._versions:
+            return False
+        revisions = next(iter(self._versions))
+        if not {read[1] for read in reads}.issubset(revisions[1:]):
+            return False
+        queries = combine(reads)
+        replies = await send([*(query.args for query in queries), *reversed(self._versions)])
+        if replies[len(queries) :] != [*reversed(self._versions.values())]:
+            return False
+        self._store(queries, replies[: len(queries)])
+        return True
+
+    async def _refresh(self, reads: list[Args], send: Send) -> None:
+        """Fetch `reads` together with all earlier ones."""
+        wanted = [*dict.fromkeys([*(self._replies or self._previous), *reads])]
+        queries = combine(wanted)
+        replies = await self._at_one_moment([query.args for query in queries], send)
+        self._size_bytes = 0
+        self._store(queries, replies)
+        if self._has_changed():
+            self._previous[:] = wanted
+            raise WatchFailed(CONFLICT)
+
+    def _has_changed(self) -> bool:
+        return any(self._replies[read] != reply for read, reply in self.seen.items())
+
+    async def _at_one_moment(self, commands: list[Args], send: Send) -> list[Any]:
+        """Return the replies to `commands`. This uses the log only if an object changes between them."""
+        is_large = self._size_bytes > _MAX_REPEATED_BYTES
+        self._versions = {}
+        if len(commands) == 1 and not is_large:
+            return await send(commands)
+        # The moment is that of the last command, so only `_extend` needs the length of its dict.
+        versions = _version_reads(commands, commands if is_large else commands[:-1])
+        replies = await send([*versions, *commands, *reversed(versions)])
+        count = len(versions)
+        if replies[:count] == replies[-count:][::-1]:
+            if is_large:
+                self._versions = dict(zip(versions, replies[:count], strict=True))
+        elif len(commands) > 1:
+            return await _through_the_log(commands, send)
+        return replies[count:-count]
+
+    def _store(self, queries: list[Query], replies: list[Any]) -> None:
+        for query, reply in zip(queries, replies, strict=True):
+            self._replies.update(query.split(reply))
+            self._size_bytes += _size_bytes(reply)
+
+
+async def _through_the_log(commands: list[Args], send: Send) -> list[Any]:
+    words = [word for args in commands for word in counted(args)]
+    [replies] = await send([(b"RAFTKV.EXEC", b"0", *words)])
+    return [unwrap(reply, False) for reply in replies]
+
+
+def _version_reads(commands: Iterable[Args], with_length: Iterable[Args]) -> list[Args]:
+    revisions = (b"RAFTKV.REVISIONS", *dict.fromkeys([args[1] for args in commands]))
+    return [revisions, *dict.fromkeys([(b"HLEN", args[1]) for args in with_length if args[0].startswith(b"H")])]
+
+
+def _size_bytes(reply: Any) -> int:
+    if isinstance(reply, dict | list):
+        return sum(map(_size_bytes, reply.values() if isinstance(reply, dict) else reply))
+    return _ELEMENT_BYTES + (len(reply) if isinstance(reply, bytes) else 0)

@@ -1,0 +1,67 @@
+"""Runs a task again, without using up a retry, if something that its views have read has changed.
+
+A commit that fails counts as a failed attempt. So the supervisor sends a *pre-check* just before it, in the same round
+trip: a script that gives the task back if there is a conflict. The commit then finds that its attempt is over. It checks
+the reads too, so a write between the two costs a retry, but never a wrong result.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftkv.client.command import AnyCommand, Command, Kind
+from raftkv.client.replies import as_is
+from raftkv.objects.transactions import scripts
+from raftkv.objects.transactions.queries import Args
+from raftkv.tasks.attempt import RELEASE, Attempt
+
+MAX_RERUNS: Final = 100
+"""After this many conflicts of one attempt at one worker, the next one fails it."""
+_MAX_COUNTED: Final = 10_000
+_CHECK_HEAD: Final = (b"EVAL", scripts.FAIL_ON_CONFLICT, b"0")
+
+
+def read_check(seen: dict[Args, Any]) -> AnyCommand:
+    """Return the command that fails a commit if the read set `seen` has changed. It must be the first."""
+    return Command((*_CHECK_HEAD, *scripts.read_set_words(seen)), Kind.WRITE, as_is)
+
+
+def has_read_check(request: Args) -> bool:
+    """Return whether `request`, which ends an attempt, is a commit that begins with a `read_check`."""
+    return request[5:8] == _CHECK_HEAD
+
+
+def pre_check(attempt: Attempt, request: Args) -> Args | None:
+    """Return the pre-check of `request`, if it gets one. Its reply is OK if it has given the task back."""
+    if not has_read_check(request) or attempt.conflicts >= MAX_RERUNS:
+        return None
+    read_set = request[8 : 5 + int(request[4])]
+    return (b"EVAL", scripts.RUN_ON_CONFLICT, b"0", *read_set, *scripts.counted(attempt.ending(RELEASE)))
+
+
+class ConflictCounts:
+    """The conflicts of the attempts that this worker has given back. Another worker may finish them."""
+
+    def __init__(self) -> None:
+        self._counts: dict[tuple[bytes, int, int], int] = {}
+
+    def add(self, attempt: Attempt) -> None:
+        """Count a conflict of `attempt` before it is reported, because the next claim may overtake the reply."""
+        self._counts[_identity(attempt)] = attempt.conflicts + 1
+        if len(self._counts) > _MAX_COUNTED:
+            del self._counts[next(iter(self._counts))]
+
+    def discard(self, attempt: Attempt) -> None:
+        """Remove the count of an attempt that had no conflict after all."""
+        self._counts.pop(_identity(attempt), None)
+
+    def recall(self, attempt: Attempt) -> Attempt:
+        """Return an attempt that is about to start, with its count."""
+        count = self._counts.pop(_identity(attempt), 0) if self._counts else 0
+        return replace(attempt, conflicts=count) if count else attempt
+
+
+def _identity(attempt: Attempt) -> tuple[bytes, int, int]:
+    return attempt.id, attempt.number, hash(attempt.arguments)

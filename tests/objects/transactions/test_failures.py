@@ -1,0 +1,221 @@
+"""Whatever fails, a transaction writes all or nothing, and its error names the cause."""
+
+import asyncio
+import pickle
+from contextlib import contextmanager, suppress
+from operator import methodcaller as call
+
+import pytest
+
+import raftkv
+from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
+from raftkv.client.transaction import Attempt
+from raftkv.errors import InvalidRequest, ReplyError, Uncertain, UnderReplicated
+from raftkv.kv.size_limits import MAX_NAME_BYTES
+from tests.waiting import DEADLINE_SECONDS
+
+TOO_LONG = "x" * (MAX_NAME_BYTES + 1)
+
+
+@contextmanager
+def failing(client, match, error=InvalidRequest):
+    """A transaction that must fail, and with it its first write."""
+    first = ReplicatedDict(client, "first")
+    with pytest.raises(error, match=match), client.transaction() as t:  # noqa: PT012
+        first.using(t)["written"] = True
+        yield t
+    assert first == {}
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "operation", "match"),
+    [
+        (ReplicatedDict, "number", call("set", "a", 1), "WRONGTYPE"),
+        (ReplicatedList, "number", call("append", 1), "WRONGTYPE"),
+        (ReplicatedList, "number", call("keep_last", 1), "WRONGTYPE"),
+        (ReplicatedSet, "number", call("add", 1), "WRONGTYPE"),
+        (ReplicatedList, "first", call("append", 1), "WRONGTYPE"),
+        (ReplicatedCounter, "number", call("add"), "overflow"),
+        (ReplicatedCounter, "text", call("add"), "not an integer"),
+        (ReplicatedDict, "new", call("set", TOO_LONG, 1), "longer"),
+        (ReplicatedSet, "new", call("add", TOO_LONG), "longer"),
+        (ReplicatedList, "new", call("keep_last", 1 << 70), "out of range"),
+        (ReplicatedDict, "new", lambda view: list(view.scan()), r"scan\(\)"),
+        (ReplicatedQueue, "new", call("get", 1), r"get\(\) that waits"),
+        (ReplicatedList, "new", call("insert", 1, 1), r"insert\(\)"),
+        (ReplicatedList, "new", call("pop", 1), r"pop\(\)"),
+    ],
+)
+def test_a_failed_call_prevents_the_commit_even_if_it_is_caught(client, kind, name, operation, match):
+    client.mset({"number": (1 << 63) - 1, "text": "01"})
+    with failing(client, match) as t, suppress(InvalidRequest):
+        operation(kind(client, name).using(t))
+
+
+@pytest.mark.parametrize(
+    ("operation", "match"),
+    [
+        (call("watch"), "watch"),
+        (call("on_change", print), "on_change"),
+        (call("at", 1), "at"),
+        (pickle.dumps, "pickled"),
+    ],
+)
+def test_a_view_has_no_other_moments(client, operation, match):
+    with failing(client, match) as t:
+        operation(ReplicatedDict(client, "items").using(t))
+
+
+@pytest.mark.parametrize(
+    ("command", "match"),
+    [
+        (call("publish", "news", "x"), "PUBLISH"),
+        (call("add", "publish", "news", "x"), "PUBLISH"),
+        (call("eval", "return 1", 0), "EVAL"),
+        (call("add", "nonsense"), "command"),
+        (call("set", "todo", "x"), "cannot see"),
+        (call("rpush", "other", *range(9_000)), "arguments"),
+    ],
+)
+def test_a_command_that_cannot_join_the_commit_is_refused(client, command, match):
+    with failing(client, match) as t:
+        command(t)
+        ReplicatedQueue(client, "todo").using(t).put(1)
+
+
+def test_the_error_of_a_plain_command_says_that_the_rest_was_applied(client):
+    items = ReplicatedDict(client, "items")
+    with pytest.raises(ReplyError, match="were applied"):
+        client.transact(lambda t: (t.set("text", "x").incr("text"), items.using(t).set("a", 1)))
+    assert (items, client.get("text")) == ({"a": 1}, b"x")
+
+
+@pytest.mark.long
+def test_writes_that_exceed_one_entry_together_are_refused(client):
+    with failing(client, "one log entry") as t:
+        for key in range(3):
+            ReplicatedDict(client, "large").using(t)[key] = "x" * (11 << 20)
+
+
+@pytest.mark.long
+def test_the_quota_refuses_the_whole_transaction(make_node):
+    client = make_node(quota_bytes=4 << 20).start().client.within(DEADLINE_SECONDS)
+    with failing(client, "quota", raftkv.RaftkvError) as t:
+        ReplicatedList(client, "large").using(t).append("x" * (8 << 20))
+
+
+def log_in(node, rules):
+    node.client.execute("ACL", "SETUSER", "limited", "reset", "on", ">secret", "+@all", *rules.split())
+    return raftkv.connect(node.url, username="limited", password="secret", timeout=DEADLINE_SECONDS)
+
+
+@pytest.mark.parametrize("rules", ["~* -rpush", "~first %R~log", "~* -@scripting"])
+def test_a_missing_permission_refuses_the_whole_transaction(node, client, rules):
+    with log_in(node, rules) as limited, failing(limited, "NOPERM") as t:
+        ReplicatedList(limited, "log").using(t).append(1)
+
+
+def test_a_user_needs_neither_the_short_forms_nor_to_write_what_it_reads(node, client):
+    with log_in(node, "~items %R~prices -evalsha -raftkv.hcas") as limited:
+        items, prices = ReplicatedDict(limited, "items"), ReplicatedDict(limited, "prices")
+        for source in (prices, prices, items):
+            with limited.transaction() as t:
+                items.using(t)["n"] = source.using(t).get("n", 0) + 1
+        assert items == {"n": 2}
+
+
+def test_a_flushed_script_is_sent_again(client):
+    counter = ReplicatedCounter(client, "counter")
+    for _ in range(2):
+        client.transact(lambda t: counter.using(t).add())
+        client.execute("SCRIPT", "FLUSH")
+    assert counter.get() == 2
+
+
+@pytest.mark.parametrize("outcome", [Uncertain, UnderReplicated])
+def test_a_commit_whose_reply_is_lost_is_uncertain_and_not_rerun(client, monkeypatch, outcome):
+    counter, commit = ReplicatedCounter(client, "counter"), Attempt.commit
+
+    def without_reply(*arguments):
+        yield from commit(*arguments)
+        return outcome("no reply")
+
+    monkeypatch.setattr(Attempt, "commit", without_reply)
+    with pytest.raises(Uncertain):
+        client.transact(lambda t: counter.using(t).add())
+    assert counter.get() == 1
+
+
+def test_a_lock_fences_views(client):
+    items = ReplicatedDict(client, "items")
+    with raftkv.Lock(client, "lock") as lock:
+        with lock.transaction() as t:
+            items.using(t).setdefault("a", 1)
+        late = [lock.transaction() for _ in range(4)]
+    operations = [call("get", "a"), call("set", "a", 2), call("modify", "a", str), call("pop", "a")]
+    for transaction, operation in zip(late, operations, strict=True):
+        with pytest.raises(raftkv.LockLost), transaction as t:
+            operation(items.using(t))
+    assert items == {"a": 1}
+
+
+def test_a_view_ends_with_its_transaction(client):
+    items = ReplicatedDict(client, "items")
+    with client.transaction() as t:
+        view = items.using(t)
+    with pytest.raises(InvalidRequest, match="ended"):
+        items.using(t)
+    with t, pytest.raises(InvalidRequest, match="ended"):
+        view["a"] = 1
+
+
+def test_a_call_that_was_not_awaited_prevents_the_commit(node, client):
+    async def main():
+        items, calls = aio.ReplicatedDict(node, "items"), []
+
+        async def work(t):
+            await items.using(t).set("a", 1)
+            calls.append(asyncio.create_task(items.using(t).setdefault("b", 2)))
+            await asyncio.sleep(0)
+
+        with pytest.raises(InvalidRequest, match="await every call"):
+            await node.async_client.transact(work)
+        with pytest.raises(InvalidRequest, match="ended"):
+            await calls[0]
+
+    asyncio.run(main())
+    assert not client.exists("items")
+
+
+def test_only_a_transaction_of_the_same_kind_is_accepted(node, client):
+    with pytest.raises(TypeError, match="Pipeline"):
+        ReplicatedDict(client, "items").using(client.pipeline())
+    with failing(client, "asyncio") as t:
+        aio.ReplicatedDict(node, "items").using(t)
+
+
+def test_any_client_of_the_same_database_may_take_part(node, client):
+    with raftkv.connect(node.url, max_connections=1, decode_responses=True) as single, single.transaction() as t:
+        assert [ReplicatedCounter(source, "n").using(t).add() for source in (single, node, node.url)] == [1, 2, 3]
+    with raftkv.connect(node.url, db=1) as other:
+        with failing(client, "database 1") as t:
+            ReplicatedDict(other, "items").using(t)
+        other.transact(lambda t: ReplicatedCounter(other, "n").using(t).add())
+        assert (client.get("n"), other.get("n")) == (b"3", b"1")
+
+
+@pytest.mark.long
+def test_an_object_of_another_cluster_is_refused(client, make_node):
+    with failing(client, "another cluster") as t:
+        ReplicatedDict(make_node().start(), "items").using(t)["a"] = 1
+
+
+@pytest.mark.long
+def test_the_cluster_needs_machine_version_5(make_node):
+    def add(node):
+        return node.client.transact(lambda t: ReplicatedCounter(node, "n").using(t).add(), timeout=DEADLINE_SECONDS)
+
+    with make_node(max_machine_version=4) as node, pytest.raises(InvalidRequest, match="machine version 5"):
+        add(node)
+    with make_node(max_machine_version=5) as node:
+        assert add(node) == 1
