@@ -1,8 +1,8 @@
 """Whatever fails, a transaction writes all or nothing, and its error names the cause."""
 
 import asyncio
-import pickle
 from contextlib import contextmanager, suppress
+from multiprocessing.reduction import ForkingPickler
 from operator import methodcaller as call
 
 import pytest
@@ -58,7 +58,7 @@ def test_a_failed_call_prevents_the_commit_even_if_it_is_caught(client, kind, na
         (call("watch"), "watch"),
         (call("on_change", print), "on_change"),
         (call("at", 1), "at"),
-        (pickle.dumps, "pickled"),
+        (ForkingPickler.dumps, "pickled"),
     ],
 )
 def test_a_view_has_no_other_moments(client, operation, match):
