@@ -51,6 +51,7 @@ from raftkv_bench.workloads import (
     starved_node,
     tasks,
     throughput,
+    transactions,
     two_versions,
 )
 from raftkv_bench.workloads import coordination as shared_state
@@ -310,6 +311,15 @@ def replicated_dict(seconds: float) -> list[Scenario]:
         Scenario(shared_dict.SHARED, {Raftkv.name: partial(shared_dict.shared_node, seconds=seconds)}, rounds=2),
         Scenario(
             large_dict.TITLE, {name: partial(large, system=name) for name in (Raftkv.name, "PySyncObj", "diskcache")}
+        ),
+        Scenario(transactions.COSTS, on(partial(transactions.costs, samples=1 + int(10 * seconds)), Raftkv), rounds=2),
+        Scenario(
+            transactions.RATES,
+            {
+                **on(partial(transactions.transfers, seconds=seconds), Raftkv),
+                "diskcache": partial(transactions.diskcache_transfers, seconds=seconds),
+            },
+            rounds=2,
         ),
         Scenario(starved_node.TITLE, {Raftkv.name: partial(starved_node.measure, seconds=seconds)}),
         Scenario(

@@ -34,6 +34,7 @@ from raftkv_bench.workloads import (
     shared_dict,
     startup,
     tasks,
+    transactions,
 )
 
 BASELINE: Final = "baseline"
@@ -223,7 +224,15 @@ FILE_TARGETS: Final = (
 )
 """The targets of `raftkv bench fs`. It is enough to meet one of the two for writes."""
 
+_TRANSACTION_BOUNDS: Final = {
+    transactions.label(name, size, what): bound
+    for name, cpu_ratio in ((transactions.ONE_ITEM, 1.5), (transactions.TRANSFER, 2.2))
+    for size in transactions.SIZES
+    for what, bound in (("log entries", 1), ("CPU time", cpu_ratio))
+}
+
 DICT_TARGETS: Final = (
+    *(Target(label, Row(transactions.COSTS, label), "at most", bound) for label, bound in _TRANSACTION_BOUNDS.items()),
     *(Target(label, Row(dict_reads.TITLE, label), "at least", 0.5, "PySyncObj") for label in dict_reads.REPEATED),
     Target(dict_reads.WITH_WRITES, Row(dict_reads.TITLE, dict_reads.WITH_WRITES), "at least", 0.3, "PySyncObj"),
     Target(dict_reads.MEMORY, Row(dict_reads.MEMORY_TITLE, dict_reads.MEMORY), "at most", 2),

@@ -34,6 +34,7 @@ two_versions  this version and another, in alternating bursts
 starved_node  a CPU-bound thread in the leader's program
 shared_dict   the dict's modify and watch, and a shared node
 machine_journal  opening a Machine, and a failing command, after many calls
+transactions  transactions over objects, beside modify and diskcache
 startup       the CPU time to import a dict and to make the first write
 collection_costs  ranks in large sorted sets, collections after churn, and small operations on long strings
 cpu_cost      CPU time per request
