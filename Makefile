@@ -178,7 +178,7 @@ lint: install
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python -m pytest -q tests/test_conventions.py
 	$(BIN)/mypy -p raftkv -p raftkv_cli -p raftkv_bench
-	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py
+	$(BIN)/mypy --follow-imports=silent examples tests/client/test_typing.py tests/objects/test_typing.py
 
 docs: install
 	$(BIN)/python -m tests.documents

@@ -22,6 +22,14 @@ from raftkv.objects.transactions.keyed_overlays import SetOverlay
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.json_values import JsonValues
 
+
+class _Subscriptable:
+    """Stands in for `Generic`, which as a real base would break subclasses that list it before the set."""
+
+    def __class_getitem__(cls, element: object) -> GenericAlias:
+        return GenericAlias(cls, element)
+
+
 if TYPE_CHECKING:
     import typing_extensions
 
@@ -31,12 +39,7 @@ if TYPE_CHECKING:
 
 else:
     Element = TypeVar("Element")
-
-    class _Typed:
-        """`Generic` as a real base would break subclasses that list it before the set."""
-
-        __class_getitem__ = classmethod(GenericAlias)
-
+    _Typed = _Subscriptable
 
 Member = Key
 _JSON: Final[JsonValues[Any]] = JsonValues(None)

@@ -200,6 +200,7 @@ RULES: dict[str, str] = {
     "watch-is-exact": "the deletion of another key does not abort a transaction",
     "atomic-transaction": "a transaction is applied in one step, completely or not at all",
     "no-partial-transaction": "a command of a transaction is never executed on its own",
+    "views-serializable": "a transaction over objects reads one moment, and commits only if its reads still hold",
     "transaction-retry": "a retried transaction keeps its watched revisions and takes effect once",
     # Old copies of a data directory
     "old-copy-mark": "evidence of an old copy marks the node until it has caught up or that alarm is overridden",
