@@ -120,6 +120,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         files_lost: If it refuses writes because its files were deleted, the error that those get.
         readdressed_peers: The unreachable members for which its setting `cluster` has another address than the stored
             one, with that other address.
+        dial_failures: Why its last attempt to connect to each unreachable member failed.
     """
 
     name: str
@@ -149,6 +150,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     missing_files: list[str] = []
     files_lost: str = ""
     readdressed_peers: dict[str, str] = {}
+    dial_failures: dict[str, str] = {}
 
 
 class Step(Struct, frozen=True):

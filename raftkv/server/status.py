@@ -132,6 +132,7 @@ class StatusReporter:
             founding_id=replica.machine.founding.hex(),
             start_problems=self._start_problems(),
             missing_files=[] if self.next_start is None else self.next_start.missing.paths,
+            dial_failures={node: why for node in raft.view.nodes if (why := self._network.dial_failure(node))},
             files_lost=replica.space.files_lost,
             readdressed_peers={name: str(address) for name, address in self.readdressed_peers().items()},
             restore_unconfirmed=[] if self.restore is None else self.restore.unconfirmed,
