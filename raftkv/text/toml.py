@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
+import unicodedata
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -12,6 +14,15 @@ from raftkv.text.files import decode_text
 
 MAX_FILE_BYTES: Final = 64 << 10
 _MAX_NAME_LETTERS: Final = 64
+_POSITION: Final = re.compile(r"at line (\d+), column (\d+)\)$")
+_REMEDIES: Final = {
+    "Zs": "replace it with an ordinary space",
+    "Cf": "delete it",
+    "Pd": "replace it with a hyphen",
+    **dict.fromkeys(("Zl", "Zp"), "replace it with a line break"),
+    **dict.fromkeys(("Pi", "Pf"), "replace it with a straight quote"),
+}
+"""By Unicode category, for the characters that web pages and word processors put into text."""
 
 
 def read_toml(path: Path) -> dict[str, object]:
@@ -42,6 +53,8 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
+        if cause := _pasted_character(text, str(error)):
+            raise InvalidSettings(f"{path} is not TOML: {cause}") from error
         where = str(error).replace("at end of document", f"at its end, line {len(text.splitlines())}")
         raise InvalidSettings(
             f"{path} is not TOML: {where}; each line must be KEY = VALUE, with strings in quotes"
@@ -50,6 +63,20 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
         raise InvalidSettings(f"{path} has a number that is too long") from error
     except RecursionError as error:
         raise InvalidSettings(f"{path} has values nested too deeply") from error
+
+
+def _pasted_character(text: str, error: str) -> str:
+    """Describe the invisible or typographic character at which the parser failed with `error`; empty if there is none."""
+    lines = text.split("\n")
+    found = _POSITION.search(error)
+    number, column = (int(found[1]), int(found[2])) if found else (len(lines), len(lines[-1]))
+    line = lines[number - 1]
+    column = min(column, len(line.rstrip(" ")))  # a string with the wrong closing quote fails at the end of its line
+    character = line[column - 1 : column]
+    if character.isascii() or (remedy := _REMEDIES.get(unicodedata.category(character))) is None:
+        return ""
+    name = unicodedata.name(character).lower()
+    return f"line {number}, column {column} has a {name} (U+{ord(character):04X}); {remedy}"
 
 
 def dotted_members(table: Mapping[str, object]) -> Iterator[tuple[str, object]]:
