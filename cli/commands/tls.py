@@ -11,6 +11,7 @@ import click
 from raftkv.errors import InvalidSettings
 from raftkv_cli.config.options import NameType
 from raftkv_cli.config.value_types import UserPath
+from raftkv_cli.output import print_line
 
 directory_argument = click.argument("directory", metavar="DIR", type=UserPath(file_okay=False))
 days_option = click.option(
@@ -50,7 +51,7 @@ def _report(directory: Path, names: Iterable[str]) -> None:
 def tls() -> None:
     """Create certificates for nodes and clients.
 
-    These commands need the cryptography package. They never overwrite a file.
+    These commands need the cryptography package. Only `renew` overwrites files.
     """
 
 
@@ -63,7 +64,7 @@ def init(directory: Path, hosts: tuple[str, ...], more_hosts: tuple[str, ...], d
     """Create a CA and one certificate for all nodes.
 
     Writes ca.crt, ca.key, node.crt and node.key in DIR. Nodes need ca.crt, node.crt and node.key, and clients need
-    ca.crt. Only `raftkv tls issue` needs ca.key.
+    ca.crt. Only `raftkv tls issue` and `raftkv tls renew` need ca.key.
 
     \b
     Example:
@@ -91,7 +92,7 @@ def init(directory: Path, hosts: tuple[str, ...], more_hosts: tuple[str, ...], d
 def issue(directory: Path, name: str, hosts: tuple[str, ...], more_hosts: tuple[str, ...], days: int) -> None:
     """Issue another certificate from the CA in DIR.
 
-    Writes NAME.crt and NAME.key in DIR. With --host, the certificate is for a new node or for a renewal. Without it,
+    Writes NAME.crt and NAME.key in DIR. With --host, the certificate is for a node. Without it,
     the certificate is for a client.
     """
     from raftkv.tls import authority
@@ -100,3 +101,24 @@ def issue(directory: Path, name: str, hosts: tuple[str, ...], more_hosts: tuple[
     files = authority.issue(authority.load_authority(directory), name, names, days).files(name)
     authority.write_new_files(directory, files)
     _report(directory, files)
+
+
+@tls.command()
+@directory_argument
+@click.argument("files", nargs=-1, metavar="[FILE]…", type=UserPath(dir_okay=False))
+@days_option
+def renew(directory: Path, files: tuple[Path, ...], days: int) -> None:
+    """Renew certificates with the CA in DIR, also after they have expired.
+
+    Replaces each FILE, or else every certificate that `raftkv init` and `raftkv tls` wrote in DIR. A certificate keeps
+    its key and its hosts, and expires with the CA at the latest.
+
+    \b
+    Example:
+      raftkv tls renew prod
+    """
+    from raftkv.tls.renewal import renew_files
+
+    for path, expires in renew_files(directory, files, days).items():
+        print_line(f"renewed {quoted(path)} until {expires:%Y-%m-%d}")
+    click.echo("Copy each file to the machines that use it. A running node loads it by itself.")

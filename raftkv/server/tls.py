@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from raftkv.errors import InvalidSettings
 from raftkv.tls.client import server_name
-from raftkv.tls.contexts import explain, file_versions, new_context, present, trust
+from raftkv.tls.contexts import RENEWAL_ADVICE, explain, file_versions, new_context, present, reports_expiry, trust
 
 _TRIAL_ROUNDS: Final = 4
 _NAME_MISMATCHES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
@@ -128,6 +128,8 @@ class NodeTls:
             reason = explain(error).removeprefix("certificate verify failed: ")
             if "purpose" in reason:
                 reason += "; a node's certificate must allow both serverAuth and clientAuth"
+            elif reports_expiry(reason):
+                reason += f"; {RENEWAL_ADVICE}"
             raise InvalidSettings(
                 f"{names['cert']} {self.cert} fails verification against {names['ca']} {self.ca}: {reason}"
             ) from error

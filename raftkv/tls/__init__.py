@@ -2,5 +2,6 @@
 
 - `contexts`: reads PEM files into `ssl` contexts, and explains TLS errors.
 - `client`: `ClientTls`, the TLS settings of a client.
-- `authority`: a private certificate authority. Only this module needs the cryptography package.
+- `authority`: a private certificate authority. Only this module imports the cryptography package.
+- `renewal`: replaces the files of certificates that this authority has issued.
 """

@@ -21,7 +21,7 @@ from raftkv.text.files import read_text
 
 try:
     from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
     from cryptography.hazmat.primitives import hashes, serialization
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -34,6 +34,7 @@ DEFAULT_DAYS: Final = 825
 _BACKDATING: Final = timedelta(hours=1)
 """A certificate is valid from this long ago, in case another machine's clock is slow."""
 _HOST_NAME: Final = re.compile(r"(\*\.)?([a-z0-9_-]{1,63}\.)*(?!\d+$)[a-z0-9_-]{1,63}")
+_PEM_CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----\n?")
 
 _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
@@ -77,7 +78,10 @@ def load_authority(directory: Path) -> Credentials:
     if certificate is None or not isinstance(key, _Key):
         raise InvalidSettings(f"{key_file} is not the ECDSA or RSA key of a certificate in {cert_file}")
     if certificate.not_valid_after_utc <= datetime.now(UTC):
-        raise InvalidSettings(f"the CA in {cert_file} has expired; create a new one with `raftkv tls init`")
+        raise InvalidSettings(
+            f"the CA in {cert_file} has expired; run `raftkv tls init` for a new directory, and give its files to all "
+            "nodes and clients"
+        )
     return Credentials(certificate, key)
 
 
@@ -101,6 +105,38 @@ def issue(authority: Credentials, name: str, hosts: Sequence[str], days: int = D
     if hosts:
         builder = builder.add_extension(x509.SubjectAlternativeName(dict.fromkeys(map(_host, hosts))), critical=False)
     return Credentials(builder.sign(authority.key, hashes.SHA256()), key)
+
+
+def renewed(authority: Credentials, text: str, days: int) -> tuple[bytes, datetime] | None:
+    """Return the PEM file `text` with its first certificate signed again, and the new expiry, which is as in `issue`.
+
+    Return None unless `authority` has issued that certificate to another subject.
+    """
+    ca = authority.certificate
+    if (found := _PEM_CERTIFICATE.search(text)) is None:
+        return None
+    try:
+        old = x509.load_pem_x509_certificate(found[0].encode())
+        old.verify_directly_issued_by(ca)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return None
+    if old.subject == ca.subject:
+        return None
+    now = datetime.now(UTC)
+    expires = min(now + timedelta(days=days), ca.not_valid_after_utc)
+    builder = (
+        x509.CertificateBuilder()
+        .issuer_name(ca.subject)
+        .subject_name(old.subject)
+        .public_key(old.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(min(now, expires) - _BACKDATING)
+        .not_valid_after(expires)
+    )
+    for extension in old.extensions:
+        builder = builder.add_extension(extension.value, extension.critical)
+    new = builder.sign(authority.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+    return text.encode().replace(found[0].encode(), new, 1), expires
 
 
 def node_files(hosts: Sequence[str], days: int = DEFAULT_DAYS) -> dict[str, bytes]:

@@ -14,6 +14,11 @@ from typing import Final, NoReturn
 from raftkv.errors import InvalidSettings
 from raftkv.text.files import read_bytes, read_text
 
+RENEWAL_ADVICE: Final = (
+    "renew the certificates with `raftkv tls renew DIR`, where DIR holds ca.key, or at your own CA, and copy them to "
+    "their machines"
+)
+
 _REFUSED: Final = "the other side does not accept this side's certificate"
 _EXPLANATIONS: Final = {
     "WRONG_VERSION_NUMBER": "the other side does not use TLS",
@@ -36,6 +41,11 @@ def explain(error: ssl.SSLError) -> str:
         return "the other side closed the connection"
     reason = getattr(error, "reason", None) or str(error)
     return _EXPLANATIONS.get(reason, reason.lower().replace("_", " "))
+
+
+def reports_expiry(message: str) -> bool:
+    """Return whether `message` contains what `explain` says about an expired certificate of either side."""
+    return "certificate has expired" in message or _EXPLANATIONS["SSLV3_ALERT_CERTIFICATE_EXPIRED"] in message
 
 
 def new_context(*, server_side: bool) -> ssl.SSLContext:
