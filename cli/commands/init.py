@@ -162,6 +162,12 @@ def init(
         )
     authority.write_new_files(directory, files)
     _print_next_steps(directory, nodes, joins=join is not None)
+    if join is not None:
+        servers = ",".join(dict.fromkeys(str(node.client) for node in (*written.nodes, *nodes)))
+        click.echo(
+            f"So that commands also work without the earlier nodes, put this in {quoted(directory / 'client.toml')}:"
+        )
+        click.echo(f"  server = {json.dumps(servers)}")
 
 
 def _print_next_steps(directory: Path, nodes: Sequence[PlannedNode], *, joins: bool) -> None:

@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.checks import history_summary, trouble_of
+from raftkv.admin.diagnosis.survey import files_lost, full_nodes
 from raftkv.admin.reporter import Reporter
 from raftkv.admin.sharding.groups import FoundGroup, find_groups
 from raftkv.codec.status import ClusterStatus
@@ -109,9 +110,11 @@ def _print(known: ClusterStatus, title: str, reporter: Reporter) -> None:
     for name, waiting in known.restored.items():
         print_paragraph(f"{name}: {waiting}")
     for node in known.nodes:
-        if node.disk_full:
+        if node.name in full_nodes(known):
             print_paragraph(f"note: the disk of {node.name} is full or at its quota")
         if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known, reporter)):
             print_paragraph(f"note: {'; '.join(trouble)}")
+    if lost := files_lost(known):
+        print_paragraph(f"note: {lost}")
     if known.waiting:
         print_paragraph(f"note: {known.waiting}")

@@ -22,6 +22,7 @@ class Hint(Enum):
     HISTORY = "history", ("group", "db")
     REWIND = "rewind", ()
     RESUME_REWIND = "rewind --resume", ()
+    BACKUP_CREATE = "backup create", ()
     EXPORT = "export", ("db",)
     IMPORT = "import", ("db",)
     IMPORT_REDIS = "import redis", ("db",)

@@ -53,6 +53,24 @@ def test_health_needs_a_majority_that_counts(status, code, word):
     assert (result.exit_code, result.stdout.partition(":")[0]) == (code, word)
 
 
+@pytest.mark.parametrize("status", [cluster(LOST, DOWN), cluster(DOWN, leader=None)])
+def test_no_membership_change_is_advised_without_a_quorum(status):
+    assert "raftkv member" not in run(status, "doctor").stdout
+
+
+@pytest.mark.parametrize(
+    ("n2", "reported", "advice"),
+    [
+        (DOWN, {"dial_failures": {"n2": "certificate verify failed: certificate has expired"}}, "tls renew"),
+        (None, {"missing_files": ["state/CURRENT"]}, "restart n1"),
+        (None, {"missing_files": ["wal/manifest"], "start_problems": ["wal/manifest is missing"]}, "member replace n1"),
+        (DOWN, {"missing_files": ["wal/manifest"], "start_problems": ["wal/manifest is missing"]}, "keep n1 running"),
+    ],
+)
+def test_the_advice_fits_the_cause(n2, reported, advice):
+    assert advice in run(cluster(n2, report=replace(REPORT, **reported)), "doctor", "--json").stdout
+
+
 def test_health_does_not_rely_on_a_stale_status():
     """A leader that was just partitioned still lists its followers."""
     result = run(cluster(), "health", "--json", read=b"-CLUSTERDOWN no leader\r\n")

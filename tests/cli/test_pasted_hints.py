@@ -40,6 +40,7 @@ CASES = {
     Hint.HISTORY: Case("", "SET unrelated"),
     Hint.REWIND: Case("--undo {} --yes", "1 created, 0 replaced, 0 deleted"),
     Hint.RESUME_REWIND: Case("{} --yes", "jobs"),
+    Hint.BACKUP_CREATE: Case("{}", "created"),
     Hint.EXPORT: Case("", '"unrelated"'),
     Hint.IMPORT: Case("-", "1 key", stdin='{"imported": "1"}'),
     Hint.IMPORT_REDIS: Case("redis://{}", "1 key"),
@@ -81,6 +82,8 @@ def prepare(hint, cluster, directory, stack):
             return mistake(cluster, "DEL lost")
         case Hint.RESUME_REWIND:
             return interrupted(cluster, directory)
+        case Hint.BACKUP_CREATE:
+            return directory / "backup"
         case Hint.IMPORT_REDIS:
             source = stack.enter_context(running_redis(directory))
             source.call("SET", "copied", "1")

@@ -10,10 +10,11 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from raftkv.admin.cluster import MAX_CAUGHT_UP_LAG
-from raftkv.admin.diagnosis.survey import Survey
+from raftkv.admin.diagnosis.survey import Survey, files_lost, full_nodes
 from raftkv.admin.reporter import Hint, Reporter
 from raftkv.codec.status import ClusterStatus, HistoryReport, Listener, NodeReport, NodeStatus
 from raftkv.history.moments import shown
+from raftkv.tls.contexts import RENEWAL_ADVICE, reports_expiry
 
 MAX_CLOCK_SKEW_MS: Final = 1_000
 SLOW_FSYNC_MS: Final = 250
@@ -45,18 +46,38 @@ def _group_of(status: ClusterStatus) -> str | None:
     return status.shards.group if status.shards else None
 
 
+def _can_change_members(status: ClusterStatus) -> bool:
+    return status.leader is not None and status.failures_tolerated >= 0 and not files_lost(status)
+
+
+def advice_on_connecting(error: str, otherwise: str) -> str:
+    """Return the next step after a connection has failed with `error`."""
+    if reports_expiry(error):
+        return f"{RENEWAL_ADVICE}. A running node loads them by itself, and a stopped one cannot start without them"
+    return otherwise
+
+
+def _unreachable_advice(name: str, status: ClusterStatus, reporter: Reporter) -> str:
+    report, advice = status.report, f"start {name} or repair its network"
+    if _can_change_members(status):
+        remove = reporter.hint(Hint.MEMBER_REMOVE, name, group=_group_of(status))
+        advice += f"; if it is gone for good, run `{remove}`"
+    elif report is not None and name in report.readdressed_peers:
+        advice = f"if it has moved to {report.readdressed_peers[name]}, start it with --join; otherwise {advice}"
+    return advice_on_connecting("" if report is None else report.dial_failures.get(name, ""), advice)
+
+
 def trouble_of(node: NodeStatus, status: ClusterStatus, reporter: Reporter) -> tuple[str, str] | None:
     """Return what is wrong with a member and the next step, or None if it is in order."""
     name = node.name
     if node.role == "unreachable":
-        remove = reporter.hint(Hint.MEMBER_REMOVE, name, group=_group_of(status))
-        return (
-            f"{name} is unreachable at {node.peer}",
-            f"start {name} or repair its network; if it is gone for good, run `{remove}`",
-        )
+        return f"{name} is unreachable at {node.peer}", _unreachable_advice(name, status, reporter)
     if node.role == "not_admitted":
         replace = reporter.hint(Hint.MEMBER_REPLACE, name, group=_group_of(status))
-        return f"{name} has lost its data and does not count", f"once its old data is gone for good, run `{replace}`"
+        advice = f"once its old data is gone for good, run `{replace}`"
+        if not _can_change_members(status):
+            advice = f"start {name} with its old data if that still exists; replacing it needs a quorum"
+        return f"{name} has lost its data and does not count", advice
     by_role = {
         "restored": (
             f"{name} may be an old copy and does not count: {status.restored.get(name, 'it has not caught up')}",
@@ -95,9 +116,23 @@ def unconfirmed_restore(status: ClusterStatus) -> Finding | None:
     )
 
 
-def _quorum_advice(status: ClusterStatus) -> str:
+def _rescue_advice(name: str, reporter: Reporter) -> str:
+    """Return the next step for the only voter, if it could not start again."""
+    backup = reporter.hint(Hint.BACKUP_CREATE, "DEST")
+    return f"before {name} stops, run `{backup}`; then stop it, empty its directory, and run `raftkv backup restore`"
+
+
+def _quorum_advice(status: ClusterStatus, reporter: Reporter) -> str:
     """Return the next step without a quorum. `recover` can lose writes, so it is named only if voters are missing."""
-    if full := [node.name for node in status.nodes if node.disk_full]:
+    report = status.report
+    if report is not None and report.files_lost:
+        return _rescue_advice(report.name, reporter)
+    if report is not None and status.waiting and (moved := report.readdressed_peers):
+        return (
+            "if the members have moved, start each once with --join and the new peer address of another, such as "
+            f"{report.name} with --join {moved[min(moved)]}; otherwise start a majority at the stored addresses"
+        )
+    if full := full_nodes(status):
         return f"free some space on {', '.join(full)}, or raise the quota; writes resume by themselves"
     if status.failures_tolerated >= 0:
         return "a majority of the voters runs; check their disks, their logs and the network between them"
@@ -113,18 +148,23 @@ def _quorum(survey: Survey) -> Iterator[Finding]:
         advice = "correct --server; or keep one cluster, stop the other nodes, and let them join with empty directories"
         yield Finding("error", survey.split, advice)
     if survey.no_quorum:
-        yield Finding("error", survey.no_quorum, _quorum_advice(status))
+        yield Finding("error", survey.no_quorum, _quorum_advice(status, reporter))
     if restore := unconfirmed_restore(status):
         yield restore
     for node in status.nodes:
         if trouble := trouble_of(node, status, reporter):
             yield Finding("error" if node.membership == "voter" and not node.counts else "warning", *trouble)
     for name, error in survey.unanswered.items():
-        yield Finding(
-            "warning",
-            f"{name} was not examined: {error}",
-            f"run this command where it can reach {name}, or correct the --advertise-client of {name}",
-        )
+        advice = f"run this command where it can reach {name}, or correct the --advertise-client of {name}"
+        yield Finding("warning", f"{name} was not examined: {error}", advice_on_connecting(error, advice))
+    if _can_change_members(status):
+        yield from _voter_count(status, reporter)
+    if status.changing:
+        members = reporter.hint(Hint.MEMBER_LIST, group=_group_of(status))
+        yield Finding("warning", "a membership change is in progress", f"follow it with `{members}`")
+
+
+def _voter_count(status: ClusterStatus, reporter: Reporter) -> Iterator[Finding]:
     voters = len(status.voters)
     if voters < 3:
         yield Finding("warning", "with fewer than 3 voters the cluster survives no failure", "add nodes with --join")
@@ -132,9 +172,6 @@ def _quorum(survey: Survey) -> Iterator[Finding]:
         problem = f"{voters} voters survive no more failures than {voters - 1}"
         demote = reporter.hint(Hint.MEMBER_DEMOTE, "NAME", group=_group_of(status))
         yield Finding("warning", problem, f"add a voter, or run `{demote}`")
-    if status.changing:
-        members = reporter.hint(Hint.MEMBER_LIST, group=_group_of(status))
-        yield Finding("warning", "a membership change is in progress", f"follow it with `{members}`")
 
 
 def _clocks(survey: Survey) -> Iterator[Finding]:
@@ -146,7 +183,7 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
 
 
 def _disks(survey: Survey) -> Iterator[Finding]:
-    full = [node.name for node in survey.status.nodes if node.disk_full]
+    full = full_nodes(survey.status)
     for name in full:
         yield Finding(
             "error",
@@ -235,7 +272,7 @@ def _exposure(reachable: str, listener: Listener) -> Iterator[Finding]:
 def expiry_findings(owner: str, certificate_s: float | None, ca_s: float | None, now_s: float) -> Iterator[Finding]:
     """Yield a finding for a certificate of `owner`, or its CA, that has expired or soon will. Times are Unix seconds."""
     for what, expires_s, advice in (
-        ("certificate", certificate_s, "issue a new one (`raftkv tls issue`), and replace the files of the node"),
+        ("certificate", certificate_s, RENEWAL_ADVICE),
         ("CA", ca_s, "add a new CA to every bundle, and then issue new certificates"),
     ):
         days = math.inf if expires_s is None else (expires_s - now_s) / 86_400
@@ -252,9 +289,26 @@ def _certificates(survey: Survey) -> Iterator[Finding]:
 
 def _restart(survey: Survey) -> Iterator[Finding]:
     for name, report in survey.reports.items():
+        missing = report.missing_files
+        about_files = [problem for problem in report.start_problems if missing and problem.startswith(missing[0])]
         for problem in report.start_problems:
             advice = f"correct this before {name} restarts; it keeps running meanwhile"
+            if problem in about_files:
+                advice = _missing_files_advice(name, survey)
             yield Finding("error", f"the next start of {name} would fail: {problem}", advice)
+        if missing and not about_files:
+            problem = f"{missing[0]} is missing from the data directory of {name}"
+            yield Finding("warning", problem, f"restart {name}, which then rebuilds its state")
+
+
+def _missing_files_advice(name: str, survey: Survey) -> str:
+    if survey.status.voters == [name]:
+        return _rescue_advice(name, survey.reporter)
+    if survey.status.failures_tolerated < 1 and name in survey.status.voters:
+        backup = survey.reporter.hint(Hint.BACKUP_CREATE, "DEST", "--allow-stale")
+        return f"run `{backup}`, and keep {name} running until the other voters have a quorum without it"
+    replace = survey.reporter.hint(Hint.MEMBER_REPLACE, name, group=_group_of(survey.status))
+    return f"stop {name}, move its directory away, start it with an empty one, and run `{replace}`"
 
 
 def _backups(survey: Survey) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.diagnosis.checks import CHECKS, Finding, unused_checks
+from raftkv.admin.diagnosis.checks import CHECKS, Finding, advice_on_connecting, unused_checks
 from raftkv.admin.diagnosis.groups import library_findings, settled, shard_findings, survey_groups
 from raftkv.admin.diagnosis.survey import Survey, survey_nodes
 from raftkv.admin.sharding.groups import FoundGroup, find_groups
@@ -24,7 +24,8 @@ def examine(admin: Admin, timeout_s: float) -> dict[str, list[Finding]]:
 
 def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
     if isinstance(survey, str):
-        return {"quorum": [Finding("error", survey, "start the nodes, or correct --server and the credentials")]}
+        advice = advice_on_connecting(survey, "start the nodes, or correct --server and the credentials")
+        return {"quorum": [Finding("error", survey, advice)]}
     return {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
 
 

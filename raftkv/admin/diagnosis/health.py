@@ -7,7 +7,7 @@ import msgspec
 from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.checks import trouble_of, unconfirmed_restore
 from raftkv.admin.diagnosis.groups import cluster_errors, settled, survey_groups
-from raftkv.admin.diagnosis.survey import Survey, survey_quorum
+from raftkv.admin.diagnosis.survey import Survey, full_nodes, survey_quorum
 from raftkv.admin.sharding.groups import find_groups
 from raftkv.errors import RaftkvError
 
@@ -59,7 +59,7 @@ def _group_health(survey: Survey | str) -> Health:
         return Health(False, f"unhealthy: {survey}")
     status = survey.status
     problems = [trouble[0] for node in status.nodes if (trouble := trouble_of(node, status, survey.reporter))]
-    problems += [f"the disk of {node.name} is full or at its quota" for node in status.nodes if node.disk_full]
+    problems += [f"the disk of {name} is full or at its quota" for name in full_nodes(status)]
     rival = ""
     if (restore := unconfirmed_restore(status)) and restore.severity == "error":
         rival = restore.problem

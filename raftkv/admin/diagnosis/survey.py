@@ -93,8 +93,21 @@ def _split(ids: dict[str, tuple[str, str]]) -> str:
     return ""
 
 
+def files_lost(status: ClusterStatus) -> str:
+    """Return the error of the node that was asked, if it refuses writes because its files were deleted."""
+    return "" if status.report is None else status.report.files_lost
+
+
+def full_nodes(status: ClusterStatus) -> list[str]:
+    """Return the nodes that refuse writes for lack of space."""
+    without_files = status.report.name if status.report is not None and status.report.files_lost else None
+    return [node.name for node in status.nodes if node.disk_full and node.name != without_files]
+
+
 def missing_quorum(status: ClusterStatus) -> str:
     """Return why `status` shows no quorum that accepts writes; empty if it shows one."""
+    if lost := files_lost(status):
+        return lost
     counted = f"{len(status.counting_voters)} of {len(status.voters)} voters count"
     if status.leader is None:
         return f"there is no leader; {status.waiting or counted}"

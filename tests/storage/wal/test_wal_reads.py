@@ -31,6 +31,7 @@ class HeldFile:
         self._disk = disk
         self.write_at = file.write_at
         self.size = file.size
+        self.is_deleted = file.is_deleted
         self.preallocate = file.preallocate
         self.truncate = file.truncate
         self.sync = file.sync
@@ -39,9 +40,6 @@ class HeldFile:
     @property
     def path(self) -> str:
         return self._file.path
-
-    def is_deleted(self) -> bool:
-        return False
 
     def read_at(self, offset: int, length: int) -> bytes:
         self._disk.wait_if_held()
