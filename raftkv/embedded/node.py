@@ -163,6 +163,7 @@ class Node(EmbeddedNode):
     """How long a node waits for a directory that another process is releasing."""
     _TAKES_OVER: ClassVar[bool] = True
     """Whether a node replaces one that this process has started in the same place."""
+    _JOINS_CALLER: ClassVar[bool] = False
     _TRUST_COPY_SYNTAX: ClassVar[str] = 'trust_copy="{}"'
 
     @_completing_arguments
@@ -554,6 +555,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         backup_key=None if given.backup_key is None else given.backup_key.strip(),  # as when it is read from a file
         limits=limits,
         tuning=tuning,
+        joins_caller=given.self._JOINS_CALLER,
         trust_copy_syntax=given.self._TRUST_COPY_SYNTAX,
         called=lambda setting: setting.removesuffix("_file"),
     )

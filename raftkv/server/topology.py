@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.codec.handshake import Hello
+from raftkv.codec.handshake import OTHER_CLUSTER, Hello
+from raftkv.codec.origin import UNKNOWN_ORIGIN
 from raftkv.errors import InvalidSettings
 from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
@@ -66,18 +67,22 @@ class Topology:
         self.conflict: InvalidSettings | None = None
         """Set if this node was founded or restored alone, and has then met a member of another cluster."""
         self.successor: Hello | None = None
-        """Set if this node has no data and has met a later epoch: the member through which it is to join that."""
+        """Set if this node has no data and has met its cluster or a later epoch: the member through which to join."""
         self.new_group: Sequence[str] = ()
         """The peer addresses of the group to which this standby is moving."""
+        self._may_join_caller = settings.joins_caller and not identity.joins and not founder.always_alone
         self.restore = RestoreGuard(settings, disk, identity, network, self._refuse, events)
         network.on_superseded = self._superseded
-        network.on_foreign = self._dialed_by_other_cluster if founder.always_alone else None
+        if founder.always_alone:
+            network.on_foreign = self._dialed_by_other_cluster
+        elif self._may_join_caller:
+            network.on_foreign = self._join_caller
 
     def members_changed(self, view: View) -> None:
         """Keep connections to the members in `view`."""
         self._founder.members_changed(view.configuration)
         self.restore.members_changed(len(view.nodes))
-        if not self._founder.always_alone:
+        if not (self._founder.always_alone or (self._may_join_caller and not view.formed)):
             self._network.on_foreign = None
         addresses = {member.id: self._parse(member.id, member.peer_address) for member in view.configuration.members}
         usable = {node: address for node, address in addresses.items() if address is not None}
@@ -141,6 +146,21 @@ class Topology:
             self._refuse(self._founder.contested_by(hello))
         return f"node {self._identity.node} has founded its own cluster, and {hello.node} belongs to a different one"
 
+    def _join_caller(self, hello: Hello) -> str:
+        """Start again to join the cluster of `hello`, if only that has data. Return the reason for refusing it now."""
+        name = self._identity.node
+        if not self._is_empty() or hello.origin == UNKNOWN_ORIGIN or hello.cluster_name != self._identity.cluster_name:
+            return f"node {hello.node} {OTHER_CLUSTER} {hello.cluster_id.hex()}, and node {name} lists other members"
+        if not self._stop.is_set():
+            self._join_through(hello, f"{hello.node} counts {name} as a member; joining its cluster")
+        return f"node {name} is still starting"
+
+    def _join_through(self, member: Hello, reason: str) -> None:
+        self._halt()  # so that it stays empty
+        self.successor = member
+        self._events.warning("cluster_found", peer=member.node, address=member.peer_address, reason=reason)
+        self._stop.set()
+
     def _refuse(self, conflict: InvalidSettings) -> None:
         self._halt()
         self.conflict = conflict
@@ -150,11 +170,8 @@ class Topology:
         if self._stop.is_set():
             return
         if self._is_empty() and (successor := self._network.successor) is not None:
-            self._halt()  # so that it stays empty
-            self.successor = successor
             reason = f"{successor.node} belongs to the restored cluster, in epoch {successor.epoch}; joining it"
-            self._events.warning("cluster_found", peer=successor.node, address=successor.peer_address, reason=reason)
-            self._stop.set()
+            self._join_through(successor, reason)
             return
         advice = "to join that epoch, move this node's data directory away and start it with --join"
         self._events.warning("node_removed", reason=f"{reason}; {advice}")

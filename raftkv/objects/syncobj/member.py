@@ -138,6 +138,12 @@ class _Node(Node):
     _TRUST_COPY_SYNTAX = "SyncObjConf(trustCopy='{}')"  # the log would escape double quotes
 
 
+class _DynamicNode(_Node):
+    """A node whose `otherNodes` may be the members of a cluster that has changed since it was founded."""
+
+    _JOINS_CALLER = True
+
+
 class Member:
     """The embedded node of one `SyncObj`.
 
@@ -205,7 +211,8 @@ class Member:
             )
         bound = self._bound or (str(self._address) if self._address.is_loopback else f"{_wildcard(self._address)}")
         election_ms = int((self._conf.raftMinTimeout + self._conf.raftMaxTimeout) * 500)
-        node = _Node(
+        node_class = _DynamicNode if self._conf.dynamicMembershipChange else _Node
+        node = node_class(
             self._directory,
             name=self.name,
             client=self._client,

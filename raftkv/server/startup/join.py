@@ -218,15 +218,16 @@ def adopt_epoch(disk: Disk, identity: Identity, settings: NodeSettings, contact:
     """Return `identity` in the epoch of `contact`, whose cluster may have been recreated. The log must be empty.
 
     A node that was first started as an initial member joins instead if the epoch is new, or if its settings forbid
-    founding the cluster.
+    founding the cluster. With `joins_caller`, it also joins a cluster that had other initial members.
 
     Raises:
         InvalidSettings: the contact belongs to a different cluster.
     """
+    is_later_epoch = contact.first_cluster_id == identity.first_cluster_id and contact.epoch > identity.epoch
     if contact.cluster_id == identity.cluster_id:
         if identity.joins or settings.initial_cluster_state == "new":
             return identity
-    elif contact.first_cluster_id != identity.first_cluster_id or contact.epoch <= identity.epoch:
+    elif not is_later_epoch and (identity.joins or not settings.joins_caller):
         raise InvalidSettings(
             f"the data directory was made for another cluster than that of {contact.node}; empty it to join"
         )
