@@ -182,7 +182,7 @@ def a_backlog_is_dropped_silently(patch):
     patch.setattr(Tracking, "_drop_backlog", lambda self: self.backlog.clear())
 
 
-@_checked("cache-missed-changes", checks.test_after_unknown_changes_the_tracked_keys_are_named_too_in_slices, "swap")
+@_checked("cache-missed-changes", checks.test_after_unknown_changes_the_tracked_keys_are_named_too, "swap")
 def unknown_changes_name_no_keys(patch):
     """A library that ignores the null invalidation stays stale."""
     patch.setattr(Tracking, "_invalidate_all", Tracking._flush)
