@@ -1,4 +1,4 @@
-"""The `raftkv` command line. The `raftkv` library never imports it.
+"""The `raftkv` command line. A command parses its arguments, calls a library such as `raftkv.admin`, and prints.
 
 ::
 
@@ -10,7 +10,7 @@
     fs/            `raftkv fs`
     history/       `raftkv history` and `rewind`
     shards/        `raftkv shard`, and --group
-    data/          `raftkv export` and `import FILE`; reading keys of every type
+    data/          `raftkv export` and `import FILE`; showing keys of every type
     redis_import/  `raftkv import redis`
     verify/        `raftkv verify`: simulation, model checking and sweeps
     chaos/         `raftkv chaos`: fault injection into real processes

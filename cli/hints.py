@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, urlencode
 
 import click
 
-from raftkv.admin.reporter import SILENT, Hint
+from raftkv.admin.reporter import Hint
 from raftkv.text.terminal import CONTROLS
 
 _CONNECTION_KEY: Final = "raftkv.connection"
@@ -83,13 +83,6 @@ def shell_line(words: Iterable[str | Path]) -> str:
 def remember_connection(connection: Connection) -> None:
     """Note how the running command has connected, for `complete_node_advice`."""
     click.get_current_context().meta[_CONNECTION_KEY] = connection
-
-
-def running_hint(hint: Hint, *arguments: str | Path, url_db: int | None = None) -> str:
-    """Return the command line for `hint`, in code that has no reporter."""
-    context = click.get_current_context(silent=True)
-    connection: Connection | None = context.meta.get(_CONNECTION_KEY) if context else None
-    return connection.line(hint, *arguments, url_db=url_db) if connection else SILENT.hint(hint, *arguments)
 
 
 def remember_password_file(file: Path) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import AbstractContextManager
 from pathlib import Path
 
 from raftkv.admin.reporter import Hint, Progress, Reporter
+from raftkv.text.terminal import printable
 from raftkv_cli.hints import Connection
 from raftkv_cli.output import print_line, print_paragraph
 from raftkv_cli.progress import progress_bar
@@ -22,6 +24,9 @@ class TerminalReporter(Reporter):
 
     def notice(self, text: str) -> None:
         print_line(text, err=True)
+
+    def remark(self, text: str) -> None:
+        print(printable(text), file=sys.stderr)  # unlike click's output, this appears above the progress bar
 
     def progress(self, action: str) -> AbstractContextManager[Progress]:
         return progress_bar(action)

@@ -16,6 +16,8 @@ import click
 import raftkv
 from raftkv.admin.cluster import Admin
 from raftkv.admin.sharding.keys import is_cross_slot
+from raftkv.admin.transfer.live import PAGE_KEYS, keys_with_prefix, read_keys
+from raftkv.admin.transfer.records import REGISTRY, SCALARS, Record
 from raftkv.client import Client
 from raftkv.client.command import write
 from raftkv.client.replies import as_integer
@@ -25,8 +27,6 @@ from raftkv.text.streams import as_utf8
 from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.data.display import text_lines
-from raftkv_cli.data.live import PAGE_KEYS, keys_with_prefix, read_keys
-from raftkv_cli.data.records import REGISTRY, SCALARS, Record
 from raftkv_cli.output import print_json, write_result
 from raftkv_cli.shell.quoting import BYTES, BadQuotes, is_plain, key_of, line_of, quoted_text
 
@@ -92,7 +92,7 @@ def get(key: bytes, prefix: bool, as_json: bool, registry: bool, admin: Admin, t
 def _print_record(record: Record, *, with_key: bool, as_json: bool) -> None:
     output, value = sys.stdout.buffer, record.value
     if as_json:
-        from raftkv_cli.data.json_lines import to_line  # imported here, so that a plain `get` starts sooner
+        from raftkv.admin.transfer.json_lines import to_line  # imported here, so that a plain `get` starts sooner
 
         print_json(to_line(record), one_line=True)
     elif with_key or record.type not in SCALARS:

@@ -19,6 +19,8 @@ import msgspec
 from raftkv import connect
 from raftkv.admin.cluster import Admin
 from raftkv.admin.servers import url_of
+from raftkv.admin.transfer.live import KeyPoller, read_keys
+from raftkv.admin.transfer.records import Record
 from raftkv.client import Client
 from raftkv.coordination import Election, Event, Leader, Lock, Registry
 from raftkv.coordination.keeper import DEFAULT_TTL_S, MAX_TTL_S, MIN_TTL_S
@@ -28,8 +30,6 @@ from raftkv_cli.config.server_option import database_option, server_option, with
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.coordination.supervisor import STOP_SIGNALS, check_program, handling, supervise
 from raftkv_cli.data.display import text_lines
-from raftkv_cli.data.live import KeyPoller, read_keys
-from raftkv_cli.data.records import Record
 from raftkv_cli.output import print_json
 from raftkv_cli.shell.quoting import BYTES, is_plain, line_of, quoted_text
 
@@ -230,7 +230,7 @@ def _watch_keys(prefix: bytes, admin: Admin, as_json: bool) -> NoReturn:
 
 def _print_key_change(record: Record, exists: bool, as_json: bool) -> None:
     if as_json:
-        from raftkv_cli.data.json_lines import to_line  # imported here, so that `raftkv lock` starts sooner
+        from raftkv.admin.transfer.json_lines import to_line  # imported here, so that `raftkv lock` starts sooner
 
         line = msgspec.to_builtins(to_line(record))
         change = {"kind": "put", **line} if exists else {"kind": "delete", "key": line["key"], "db": record.db}

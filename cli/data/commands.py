@@ -5,49 +5,34 @@ from __future__ import annotations
 import os
 import sys
 import tempfile
-from collections import deque
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, nullcontext
 from functools import partial
-from itertools import chain
-from typing import IO, Final, NoReturn
+from typing import NoReturn
 
 import click
-import msgspec
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding.copies import Check, copy_groups
-from raftkv.admin.sharding.groups import at_group, find_groups, group_named, require_groups, require_serving
+from raftkv.admin.reporter import Reporter
+from raftkv.admin.sharding.groups import at_group, group_named, require_groups
+from raftkv.admin.transfer.checked_file import CheckedFile
+from raftkv.admin.transfer.destination import Destination
+from raftkv.admin.transfer.export import take_snapshots, write_export
+from raftkv.admin.transfer.file_import import load_file
+from raftkv.admin.transfer.formats import FORMATS, read_items
+from raftkv.admin.transfer.rdb_file import is_rdb_file
+from raftkv.admin.transfer.records import BadFile
+from raftkv.admin.transfer.report import counted_keys
 from raftkv.backup.archive import no_progress
-from raftkv.backup.download import read_state
-from raftkv.backup.manifest import Source
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
-from raftkv.errors import ReplyError, Unavailable
+from raftkv.errors import ReplyError
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import open_client, server_option
 from raftkv_cli.config.value_types import Seconds
-from raftkv_cli.data.checked_file import CheckedFile
-from raftkv_cli.data.database_loader import DatabaseLoader
-from raftkv_cli.data.destination import Destination
-from raftkv_cli.data.formats import FORMATS, read_items
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
-from raftkv_cli.data.json_lines import MARKER, VERSION, to_line
-from raftkv_cli.data.leftovers import LEFTOVER_ADVICE, count_keys
-from raftkv_cli.data.libraries import import_libraries, omitted_libraries
 from raftkv_cli.data.output_file import open_output
-from raftkv_cli.data.rdb_file import is_rdb_file
-from raftkv_cli.data.records import BadFile, Note
-from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_notes, print_summary
-from raftkv_cli.data.resp_export import RespExport
-from raftkv_cli.data.snapshot import Snapshot, records_of
+from raftkv_cli.data.summary import print_summary
 from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
-
-_PROGRESS_KEYS: Final = 1000
-_PRINTED_PROBLEMS: Final = 20
-_BATCHES_IN_FLIGHT: Final = 3
-"""The nodes apply one batch while they sync the next, and this process encodes the third."""
 
 _db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
 _timeout_option = partial(
@@ -90,41 +75,17 @@ def export(
     `raftkv export --format resp | redis-cli --pipe` loads the keys into Redis, and replaces those of the same names.
     """
     only_db = db if db is not None else admin.settings.db or None
-    snapshots: list[Snapshot] = []
-    is_sharded = False
     slots = range(HOME_SLOT, HOME_SLOT + 1) if only_db else range(SLOTS)
     if without:
         admin, without = _leave_out(admin, without, slots)
 
-    def copy(nodes: Admin, check: Check) -> Source:
-        def fill(source: Source, pages: Iterator[bytes]) -> Source:
-            nonlocal is_sharded
-            is_sharded |= source.shards is not None
-            check(source)
-            snapshots[-1].fill(source, pages, progress)
-            return source
-
-        snapshots.append(Snapshot(spools.enter_context(tempfile.TemporaryFile())))  # noqa: SIM115
-        with progress_bar("reading") as progress:
-            return read_state(
-                list(nodes.resolved_addresses()),
-                lambda address: admin.open_connection(address, timeout_s=timeout),
-                fill,
-                timeout_s=timeout,
-                allow_stale=allow_stale,
-                what="export",
-            )
-
     with interrupt_on_sigterm(), open_output(file, form, replace) as output, ExitStack() as spools:
         if form == "resp" and output.isatty():
             raise click.UsageError("--format resp is binary; name a FILE, or pipe it into `redis-cli --pipe`")
-        try:
-            copy_groups(admin, copy, slots, without)
-        except Unavailable as error:
-            hint = ". Nothing was exported; --without GROUP exports the other groups" if is_sharded else ""
-            raise Unavailable(f"{error}{hint}") from error
+        snapshots = take_snapshots(spools, admin, slots, without, timeout_s=timeout, allow_stale=allow_stale)
+        show = partial(print_json, one_line=True) if output.isatty() else None
         with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
-            count, warnings = _write_export(output, form, snapshots, only_db, progress)
+            count, warnings = write_export(output, form, snapshots, only_db, progress, show)
     for warning in warnings:
         print_line(f"warning: {warning}", err=True)
     if file != STANDARD_STREAM:
@@ -140,49 +101,6 @@ def _leave_out(admin: Admin, names: tuple[str, ...], slots: range) -> tuple[Admi
     for group in omitted.values():
         print_line(f"warning: the export lacks {group.title}", err=True)
     return at_group(admin, others[0]), tuple(omitted)
-
-
-def _write_export(
-    output: IO[bytes], form: str, snapshots: list[Snapshot], db: int | None, progress: Callable[[int, int], None]
-) -> tuple[int, list[str]]:
-    """Write an export in the format `form`. Return the number of keys, and the warnings about them."""
-    count, total = 0, sum(snapshot.estimated_keys() for snapshot in snapshots)
-    warnings: list[str] = []
-
-    def count_key() -> None:
-        nonlocal count
-        count += 1
-        if count % _PROGRESS_KEYS == 0:
-            progress(count, max(count, total))
-
-    if form == "resp":
-        commands = RespExport(snapshots, db)
-        commands.write(output, count_key)
-        warnings += commands.warnings()
-    else:
-        _write_lines(output, snapshots, db, count_key)
-    if form != "resp" or db is not None:
-        warnings += omitted_libraries(snapshots)
-    output.flush()
-    progress(count, count)
-    return count, warnings
-
-
-def _write_lines(output: IO[bytes], snapshots: list[Snapshot], db: int | None, count_key: Callable[[], None]) -> None:
-    encode, is_terminal = msgspec.json.Encoder().encode, output.isatty()
-
-    def write(line: object) -> None:
-        if is_terminal:
-            print_json(line, one_line=True)
-        else:
-            output.write(encode(line) + b"\n")
-
-    write({MARKER: "begin", "version": VERSION})
-    for record in chain.from_iterable(records_of(snapshot, db) for snapshot in snapshots):
-        write(to_line(record))
-        if not record.more:
-            count_key()
-    write({MARKER: "end"})
 
 
 @click.command(name="file")
@@ -237,67 +155,25 @@ def import_file(
     """Check and import the file `name`, print the summary, and exit."""
     with interrupt_on_sigterm(), tempfile.TemporaryFile() as spool:
         target = db if db is not None else admin.settings.db or None
-        checked = CheckedFile(spool, target, to_registry=to_registry)
-        is_rdb = _check_file(name, form, checked)
+        checked = CheckedFile(spool, target, to_registry=to_registry, reporter=admin.reporter)
+        is_rdb = _check_file(name, form, checked, admin.reporter)
         with open_client(admin, None) as client:  # fails early, with the usual hints
             [pong] = Destination(client).pipeline([("PING",)])
             if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
                 raise pong
-        if not (target or to_registry):
-            require_serving(find_groups(admin), "nothing was imported")
-        databases = range(DATABASES) if target is None else [target]
-        may_have_leftovers = is_rdb and not to_registry and count_keys(admin, databases, timeout_s) > 0
-        with progress_bar("importing") as progress:
-            report = Report(checked.keys, progress, _PRINTED_PROBLEMS)
-            _report_remarks(checked, report)
-            import_libraries(checked.libraries, admin, timeout_s, report, replace=replace)
-            _load(checked, report, admin, timeout_s, replace)
-        if may_have_leftovers and count_keys(admin, databases, timeout_s) > checked.keys - report.summary.vanished:
-            print_notes([f"a database has keys that the file lacks; {LEFTOVER_ADVICE}"])
-    print_summary(report.summary, as_json, vanished="had expired")
-    sys.exit(1 if report.summary.problems else 0)
+        summary = load_file(admin, checked, timeout_s, is_rdb=is_rdb, replace=replace)
+    print_summary(summary, as_json, vanished="had expired")
+    sys.exit(1 if summary.problems else 0)
 
 
-def _check_file(name: str, form: str | None, checked: CheckedFile) -> bool:
+def _check_file(name: str, form: str | None, checked: CheckedFile, reporter: Reporter) -> bool:
     """Fill `checked` from the file `name`, and return whether that is an RDB file."""
     try:
-        with open_input(name) as file, progress_bar("checking") as progress:
+        with open_input(name, reporter) as file, progress_bar("checking") as progress:
             size = file.seek(0, os.SEEK_END)
-            checked.fill(read_items(file, form), lambda: progress(file.tell(), size))
+            checked.fill(read_items(file, form, reporter), lambda: progress(file.tell(), size))
             progress(size, size)
             return is_rdb_file(file)
     except BadFile as error:
         shown = "standard input" if name == STANDARD_STREAM else name
-        raise click.ClickException(f"nothing was imported from {shown}: {error.message}") from error
-
-
-def _report_remarks(checked: CheckedFile, report: Report) -> None:
-    for remark in checked.remarks:
-        if isinstance(remark, Note):
-            print(f"note: {remark.text}", file=sys.stderr)
-        elif remark.key is None:
-            report.problem(remark.reason)
-        else:
-            report.failed(remark.key, remark.reason, remark.db)
-
-
-def _load(checked: CheckedFile, report: Report, admin: Admin, timeout_s: float, replace: bool) -> None:
-    databases: dict[int, DatabaseLoader] = {}
-    running: deque[Future[None]] = deque()
-    batches = checked.batches()
-    with explain_stop(report.summary), ExitStack() as stack, ThreadPoolExecutor(_BATCHES_IN_FLIGHT) as threads:
-        for batch in batches:
-            db = batch[0].db
-            if db not in databases:
-                client = stack.enter_context(admin.client(db=db, timeout_s=timeout_s))
-                databases[db] = DatabaseLoader(client, db, report, replace=replace)
-            if len(running) == _BATCHES_IN_FLIGHT:
-                running.popleft().result()
-            if batch[0].more:
-                databases[db].write_parts(batch[0], batches)
-            else:
-                running.append(threads.submit(databases[db].write, batch))
-        for write in running:
-            write.result()
-        for database in databases.values():
-            database.finish()
+        raise click.ClickException(f"nothing was imported from {shown}: {error}") from error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from raftkv_cli.data.records import SCALARS, Element, Record
+from raftkv.admin.transfer.records import SCALARS, Element, Record
 from raftkv_cli.shell.quoting import is_plain, line_of, quoted_text
 
 

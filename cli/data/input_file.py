@@ -15,8 +15,9 @@ from typing import IO, Final
 
 import click
 
-from raftkv_cli.data.other_inputs import describe_address, describe_path, from_redis, later_writes
-from raftkv_cli.data.records import BadFile
+from raftkv.admin.reporter import Reporter
+from raftkv.admin.transfer.other_inputs import describe_address, describe_path, from_redis, later_writes
+from raftkv.admin.transfer.records import BadFile
 
 STANDARD_STREAM: Final = "-"
 _COMPRESSIONS: Final = {rb"\x1f\x8b": "gzip", rb"BZh[1-9]": "bz2", rb"\xfd7zXZ\0": "lzma"}
@@ -26,7 +27,7 @@ _CHUNK_BYTES: Final = 1 << 20
 
 
 @contextmanager
-def open_input(name: str) -> Iterator[IO[bytes]]:
+def open_input(name: str, reporter: Reporter) -> Iterator[IO[bytes]]:
     """Open the file `name`, or standard input. A pipe or a compressed file is copied to a temporary file.
 
     Raises:
@@ -34,7 +35,7 @@ def open_input(name: str) -> Iterator[IO[bytes]]:
         BadFile: It is known to be incomplete, or cannot be decompressed.
     """
     with ExitStack() as stack:
-        file = sys.stdin.buffer if name == STANDARD_STREAM else stack.enter_context(_open_file(name))
+        file = sys.stdin.buffer if name == STANDARD_STREAM else stack.enter_context(_open_file(name, reporter))
         if name == STANDARD_STREAM or not file.seekable():
             pipe, file = file, stack.enter_context(tempfile.TemporaryFile())
             shutil.copyfileobj(pipe, file)
@@ -47,19 +48,21 @@ def open_input(name: str) -> Iterator[IO[bytes]]:
         yield file
 
 
-def _open_file(name: str) -> IO[bytes]:
+def _open_file(name: str, reporter: Reporter) -> IO[bytes]:
     path = Path(os.path.expanduser(name))
     try:
-        if description := describe_path(path):
+        if description := describe_path(path, reporter):
             raise click.UsageError(f"cannot import {name}: {description}")
         if later := later_writes(path):
             raise BadFile(
                 f"it is only the base of Redis's append-only directory, and later writes are in {later.name}; "
-                + from_redis()
+                + from_redis(reporter)
             )
         return path.open("rb")
     except OSError as error:
-        raise click.UsageError(describe_address(name) or f"cannot read the file {name}: {error.strerror}") from error
+        raise click.UsageError(
+            describe_address(name, reporter) or f"cannot read the file {name}: {error.strerror}"
+        ) from error
 
 
 def _decompressed(file: IO[bytes], module: str) -> Iterator[bytes]:

@@ -13,8 +13,8 @@ from typing import IO, Final
 
 import click
 
+from raftkv.admin.transfer.other_inputs import ADDRESS, URL
 from raftkv_cli.data.input_file import STANDARD_STREAM
-from raftkv_cli.data.other_inputs import ADDRESS, URL
 from raftkv_cli.output import print_line
 
 _CHUNK_BYTES: Final = 1 << 16

@@ -1,42 +1,34 @@
-"""`raftkv import redis`: the options, and the checks before the copy."""
+"""`raftkv import redis`: copies the keys of a Redis server or of its RDB file."""
 
 from __future__ import annotations
 
-import os
 import re
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 import click
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.redis_import.follow.run import follow_source
+from raftkv.admin.redis_import.plain_import import PlainImport
+from raftkv.admin.redis_import.preparation import check_clocks, open_source
+from raftkv.admin.redis_import.source import parse_source_url
 from raftkv.admin.sharding.groups import find_groups, require_serving
-from raftkv.client.direct import Unreachable
-from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Settings
-from raftkv.errors import InvalidSettings, RaftkvError, ReplyError
+from raftkv.admin.transfer.report import Summary as Summary  # its released import path
+from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
+from raftkv.errors import InvalidSettings
 from raftkv.text.passwords import read_password
-from raftkv.text.terminal import printable
 from raftkv_cli.config.server_option import server_option, with_hint
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.data.commands import import_file
-from raftkv_cli.data.database_loader import DatabaseLoader
-from raftkv_cli.data.destination import Destination
-from raftkv_cli.data.libraries import import_libraries
-from raftkv_cli.data.report import Report, counted_keys, explain_stop, print_notes, print_summary
-from raftkv_cli.data.report import Summary as Summary  # its released import path
+from raftkv_cli.data.summary import print_summary
 from raftkv_cli.output import json_option
-from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
-from raftkv_cli.redis_import.connection import SourceConnection
-from raftkv_cli.redis_import.copier import Copier
-from raftkv_cli.redis_import.follow.run import follow_source
-from raftkv_cli.redis_import.notes import leftover_notes, notes_after, notes_before, read_info
-from raftkv_cli.redis_import.source import Source, parse_source_url
+from raftkv_cli.progress import interrupt_on_sigterm
+from raftkv_cli.redis_import.console import TerminalConsole
 
 _FILE: Final = UserPath(dir_okay=False)
-_MAX_CLOCK_DIFFERENCE_S: Final = 60
 _FILE_NAME: Final = re.compile(
     r"-|[./~].*|[^@?]*\.(rdb|aof|gz|bz2|xz|zst|jsonl?)|.*\.rdb|[^@?:]*/[^@?]*[^@?0-9/][^@?]*", re.IGNORECASE
 )
@@ -108,108 +100,18 @@ def redis(
         raise InvalidSettings("--follow copies all databases into an empty cluster; omit --replace, --db and any /DB")
     if target is not None and only is None:
         raise InvalidSettings(f"to copy into database {target}, name one database of the source: end URL with /0")
-    with _open_source(settings, timeout) as source:
+    with open_source(settings, timeout) as source:
         with with_hint(admin), admin.client() as client:
-            replies = Destination(client).pipeline([("PING",), ("TIME",)])
-            clock_difference_s = _check_clocks(source.optional("TIME"), replies)
+            clock_difference_s = check_clocks(source, client)
         if not (only if target is None else target):
             require_serving(find_groups(admin), "nothing was imported")
         if follow:
-            summary = follow_source(settings, admin, timeout, clock_difference_s, as_json=as_json)
+            with interrupt_on_sigterm(), closing(TerminalConsole(as_json=as_json)) as console:
+                summary = follow_source(settings, admin, console, timeout, clock_difference_s)
         else:
-            summary = _copy(source, admin, only, target, timeout, replace=replace)
+            plain = PlainImport(source, admin, only, target, timeout)
+            with interrupt_on_sigterm():
+                summary = plain.copy(replace=replace)
+            plain.note_changes()
     print_summary(summary, as_json)
     sys.exit(1 if summary.problems else 0)
-
-
-def _copy(
-    source: Source, admin: Admin, only: int | None, target: int | None, timeout_s: float, *, replace: bool
-) -> Summary:
-    """Copy the database `only` into `target`, or by default each into that of the same number."""
-    databases = _choose_databases(source, only)
-    info = read_info(source)
-    print_notes(notes_before(info))
-    _note_leftovers(source, admin, only, target, timeout_s)
-    with interrupt_on_sigterm(), progress_bar("importing") as progress:
-        report = Report(sum(databases.values()), progress)
-        _report_other_content(source, report)
-        libraries = source.libraries(source.optional("FUNCTION", "LIST") or ())
-        import_libraries([*libraries.values()], admin, timeout_s, report, replace=replace)
-        for number, keys in databases.items():
-            if target is None and number >= DATABASES:
-                report.summary.failed += keys
-                hint = f"raftkv has databases 0 to {DATABASES - 1}; end URL with /{number}, and choose one with --db"
-                report.problem(f"{counted_keys(keys)} not copied: {hint}", number)
-                continue
-            report.database = number
-            into = number if target is None else target
-            with explain_stop(report.summary), admin.client(db=into, timeout_s=timeout_s) as client:
-                if number:
-                    source.call("SELECT", number)
-                files = DatabaseLoader(client, into, report, replace=replace)
-                Copier(source, Destination(client), report, files, replace=replace).run()
-    print_notes(notes_after(source, info))
-    print_notes(source.denials.take_notes())
-    return report.summary
-
-
-@contextmanager
-def _open_source(settings: Settings, timeout_s: float) -> Iterator[Source]:
-    address = str(settings.addresses[0])
-    with ExitStack() as stack:
-        try:
-            source = Source(stack.enter_context(SourceConnection(settings, timeout_s)))
-            source.log_in()
-        except Unreachable as error:
-            hint = "" if settings.tls else "; if it uses TLS, write rediss://"
-            if os.path.exists(host := settings.addresses[0].host):
-                hint = f"; if you mean the file or directory, write ./{host}"
-            reason = str(error).replace("the cluster's CA with tls_ca or --tls-ca", "its CA with --source-tls-ca")
-            raise click.ClickException(printable(f"the source does not answer ({reason}){hint}")) from error
-        except ReplyError as error:
-            hint = "; give --source-password-file" if error.code == "NOAUTH" else ""
-            raise click.ClickException(printable(f"the source at {address} refused ({error}){hint}")) from error
-        yield source
-
-
-def _check_clocks(source_time: Sequence[bytes] | None, replies: Sequence[object]) -> int:
-    """Check the cluster's `replies` to PING and TIME, and return the clocks' difference. Expiry times are absolute."""
-    pong, cluster_time = replies
-    if isinstance(pong, ReplyError) and pong.code == "NOAUTH":
-        raise pong
-    if source_time is not None and isinstance(cluster_time, list):
-        difference_s = abs(int(source_time[0]) - int(cluster_time[0]))
-        if difference_s > _MAX_CLOCK_DIFFERENCE_S:
-            raise click.ClickException(
-                f"the clocks of the source and the cluster differ by {difference_s} s, which would change every TTL; "
-                f"the limit is {_MAX_CLOCK_DIFFERENCE_S} s"
-            )
-        return difference_s
-    return 0
-
-
-def _choose_databases(source: Source, only: int | None) -> dict[int, int]:
-    """Return the number of keys in each database to copy, in ascending order."""
-    found = dict(sorted(source.databases().items()))
-    if only is None:
-        return found
-    if others := ", ".join(str(number) for number in found if number != only):
-        click.echo(f"note: URL names database {only}, so these other databases are not copied: {others}", err=True)
-    if only:
-        source.call("SELECT", only)  # fails if there is no such database
-    return {only: found.get(only, 0)}
-
-
-def _note_leftovers(source: Source, admin: Admin, only: int | None, target: int | None, timeout_s: float) -> None:
-    with suppress(RaftkvError):  # an unavailable cluster must not cost a timeout for each database
-        for number in range(DATABASES) if only is None else [only]:
-            into = number if target is None else target
-            if into < DATABASES:
-                with admin.client(db=into, timeout_s=timeout_s) as client:
-                    print_notes(leftover_notes(source, number, client, into))
-
-
-def _report_other_content(source: Source, report: Report) -> None:
-    """Report what the source has beyond the keys that SCAN lists."""
-    if b"cluster_enabled:1" in (source.optional("INFO", "cluster") or b""):
-        report.problem("the source is one node of a Redis Cluster, and has only some keys; import each primary")

@@ -1,4 +1,4 @@
-"""Administers a running cluster through its client ports. This is the library behind the command line; it is not public.
+"""Administers a running cluster through its client ports. It serves the command line, and is not public API.
 
 ::
 
@@ -8,6 +8,8 @@
     member_plan    previews a membership change
     reporter       `Reporter`: receives notes and progress, and spells the commands that messages advise
     diagnosis/     the health of a cluster, and its problems
+    transfer/      exports keys to files, and imports them
+    redis_import/  copies or follows a running Redis
     rewind/        lists recent writes, and puts keys back
     sharding/      finds, splits and resumes the groups of a sharded cluster
 

@@ -48,9 +48,13 @@ class Reporter:
     def notice(self, text: str) -> None:
         """Report something apart from the regular output."""
 
-    def note(self, text: str) -> None:
-        """Give notice of something that is no failure."""
-        self.notice(f"note: {text}")
+    def remark(self, text: str) -> None:
+        """Like `notice`, while `progress` is being shown."""
+
+    def note(self, *texts: str) -> None:
+        """Give notice of things that are no failure."""
+        for text in texts:
+            self.notice(f"note: {text}")
 
     def warn(self, text: str) -> None:
         """Give notice of something that may do harm."""

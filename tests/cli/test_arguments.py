@@ -5,6 +5,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from raftkv.admin.redis_import.source import parse_source_url
 from raftkv.admin.servers import client_settings
 from raftkv.errors import InvalidSettings
 from raftkv_bench import command as benchmarks
@@ -12,7 +13,6 @@ from raftkv_cli.arguments import check_arguments
 from raftkv_cli.config import default_server
 from raftkv_cli.devcluster import registry
 from raftkv_cli.main import COMMANDS, SECTIONS, main
-from raftkv_cli.redis_import.source import parse_source_url
 from tests.cli.config.settings import commands
 from tests.cli.fake_cluster import answering
 

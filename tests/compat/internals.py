@@ -32,7 +32,7 @@ JSON_TYPES = {
     "health": "raftkv.admin.diagnosis.health:Health",
     "doctor": "raftkv.admin.diagnosis.checks:Finding",
     "backup verify": "raftkv.backup.manifest:Manifest",
-    "import-redis": "raftkv_cli.redis_import.command:Summary",
+    "import-redis": "raftkv.admin.transfer.report:Summary",
     "tasks list": "raftkv.tasks:TaskInfo",
 }
 """The class that each command prints with --json."""

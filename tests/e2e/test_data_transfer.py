@@ -8,8 +8,8 @@ import urllib.request
 import pytest
 from click.testing import CliRunner
 
-from raftkv_cli.data.loader import Loader
-from raftkv_cli.data.snapshot import Snapshot
+from raftkv.admin.transfer.loader import Loader
+from raftkv.admin.transfer.snapshot import Snapshot
 from raftkv_cli.main import main
 
 pytestmark = pytest.mark.long

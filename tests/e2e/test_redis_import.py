@@ -6,12 +6,12 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.redis_import.keys import COLLECTIONS
+from raftkv.admin.redis_import.page_sizes import PageSize
+from raftkv.admin.redis_import.source import parse_source_url
 from raftkv.errors import InvalidSettings
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from raftkv_cli.redis_import.keys import COLLECTIONS
-from raftkv_cli.redis_import.page_sizes import PageSize
-from raftkv_cli.redis_import.source import parse_source_url
 from tests.e2e.redis_data import contents, fill, running_redis
 from tests.tls.certificates import write_certificates
 

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from raftkv_cli.data.json_lines import to_line
-from raftkv_cli.data.records import BadFile
+from raftkv.admin.transfer.json_lines import to_line
+from raftkv.admin.transfer.records import BadFile
 from tests.cli.data.samples import OLD_RDB, RDB_FILES, TEXTS, records_in
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftkv_cli.redis_import.free_memory import free_bytes
-from raftkv_cli.redis_import.server_info import ServerInfo
+from raftkv.admin.redis_import.free_memory import free_bytes
+from raftkv.admin.redis_import.server_info import ServerInfo
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

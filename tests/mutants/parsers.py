@@ -238,7 +238,7 @@ def history_request_errors_escape(patch: pytest.MonkeyPatch) -> None:
 @plant("malformed-input", by=Fuzzing("import_files"))
 def imported_text_is_assumed_to_be_utf8(patch: pytest.MonkeyPatch) -> None:
     """The keys and values of an imported JSON file are encoded without a check."""
-    patch.setattr("raftkv_cli.data.json_formats._utf8", lambda text, line: text.encode())
+    patch.setattr("raftkv.admin.transfer.json_formats._utf8", lambda text, line: text.encode())
 
 
 @plant("malformed-input", by=Fuzzing("tagged_values"))
@@ -256,4 +256,4 @@ def fork_intent_errors_escape(patch: pytest.MonkeyPatch) -> None:
 @plant("malformed-input", by=Fuzzing("server_info"))
 def counts_in_info_have_any_length(patch: pytest.MonkeyPatch) -> None:
     """A count in a reply to INFO may have more digits than `int` accepts."""
-    patch.setattr("raftkv_cli.redis_import.server_info._CALLS", re.compile(r"calls=([1-9][0-9]*)"))
+    patch.setattr("raftkv.admin.redis_import.server_info._CALLS", re.compile(r"calls=([1-9][0-9]*)"))

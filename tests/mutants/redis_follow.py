@@ -4,9 +4,9 @@ import inspect
 
 import pytest
 
-from raftkv_cli.redis_import.follow import follower, guarded_writes, large_keys
-from raftkv_cli.redis_import.follow.claim import Claim
-from raftkv_cli.redis_import.follow.large_keys import LargeKeys
+from raftkv.admin.redis_import.follow import follower, guarded_writes, large_keys
+from raftkv.admin.redis_import.follow.claim import Claim
+from raftkv.admin.redis_import.follow.large_keys import LargeKeys
 from tests.cli.follow import test_refusals, test_rounds, test_source_load
 from tests.cli.follow.sides import running_sides
 from tests.mutants.directories import InTempDirectory

@@ -9,10 +9,10 @@ from contextlib import contextmanager
 import pytest
 
 import raftkv
+from raftkv.admin.transfer.snapshot import Snapshot
 from raftkv.net.loopback import Ports
 from raftkv.objects.machine.journal import Journal
 from raftkv.testing import Cluster
-from raftkv_cli.data.snapshot import Snapshot
 from raftkv_cli.polling import wait_until
 from tests.shards.commands import document, exported, restore, run
 

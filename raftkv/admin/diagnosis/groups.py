@@ -40,8 +40,8 @@ def shard_findings(groups: list[FoundGroup], reporter: Reporter) -> Iterator[Fin
     for group in groups:
         if group.status is None:
             advice = (
-                f"start its nodes. If they have moved, run `{reporter.hint(Hint.SHARD_RESUME)}` with a node of each group. "
-                "If they are lost, first restore its backup, or see `raftkv shard recreate --help`"
+                f"start its nodes. If they have moved, run `{reporter.hint(Hint.SHARD_RESUME)}` with a node of "
+                "each group. If they are lost, first restore its backup, or see `raftkv shard recreate --help`"
             )
             yield Finding("error", f"no node of {group.title} answers", advice)
     for view in views:

@@ -20,7 +20,7 @@ PURGE_TIMEOUT_S: Final = 600.0
 
 
 def purge_history(admin: Admin, status: ClusterStatus) -> tuple[list[str], dict[str, str]]:
-    """Purge the nodes of `status` and of all other groups. Return those that were purged, and why the others were not."""
+    """Purge the nodes of `status` and of all other groups. Return the purged ones, and why the others failed."""
     nodes, problems = {node.name: node for node in status.nodes}, {}
     if groups := find_groups(admin, status):
         nodes = {f"{group.name}/{node.name}": node for group in groups if group.status for node in group.status.nodes}

@@ -3,9 +3,9 @@
 import io
 from pathlib import Path
 
+from raftkv.admin.transfer.checked_file import CheckedFile
+from raftkv.admin.transfer.formats import read_items
 from raftkv.kv.rdb.format import encode_length
-from raftkv_cli.data.checked_file import CheckedFile
-from raftkv_cli.data.formats import read_items
 
 RDB_FILES = sorted(Path(__file__).parent.glob("*.rdb"))
 _ZIPMAP = b"\x02\x01f\x01\x02v--\x01g\xfe\x2c\x01\x00\x00\x00" + b"x" * 300 + b"\xff"

@@ -7,11 +7,11 @@ import sys
 import pytest
 
 import raftkv
+from raftkv.admin.redis_import import keys as source_keys
+from raftkv.admin.transfer import records
+from raftkv.admin.transfer.file_system import FileSystemLoader
 from raftkv.fs import FileSystem, journal
 from raftkv.fs.layout import CHUNK_BYTES
-from raftkv_cli.data import records
-from raftkv_cli.data.file_system import FileSystemLoader
-from raftkv_cli.redis_import import keys as source_keys
 from tests.e2e.redis_data import contents, fill, running_redis
 
 pytestmark = pytest.mark.long

@@ -5,10 +5,11 @@ import json
 
 import pytest
 
+from raftkv.admin.reporter import SILENT
+from raftkv.admin.transfer import json_stream, rdb_file
+from raftkv.admin.transfer.records import BadFile, Record, Unsupported
+from raftkv.admin.transfer.stream_state import stream_state
 from raftkv.kv.rdb.crc64 import crc64
-from raftkv_cli.data import json_stream, rdb_file
-from raftkv_cli.data.records import BadFile, Record, Unsupported
-from raftkv_cli.data.stream_state import stream_state
 from tests.cli.data.samples import RDB_FILES, TEXTS, records_in
 
 
@@ -127,7 +128,7 @@ def test_the_files_of_real_servers_are_read(path, chunk_bytes, monkeypatch):
 def test_a_module_key_is_skipped_and_an_unknown_type_is_named():
     """Only a module's values say where they end."""
     data = b"REDIS0012\xf7\x01\x02\x02\x00\x07\x01m\x01\x02\x09\x05\x01x\x0412345678\x00\x00\x01k\x01v\xff" + bytes(8)
-    module, string = rdb_file.read_rdb(io.BytesIO(data))
+    module, string = rdb_file.read_rdb(io.BytesIO(data), SILENT)
     assert (type(module), module.key, string) == (Unsupported, b"m", Record(b"k", b"v"))
     with pytest.raises(BadFile, match='key "m"'):
         records_in(data.replace(b"\x07", b"\x63"))

@@ -11,7 +11,7 @@ import zipfile
 
 import pytest
 
-from raftkv_cli.data.records import BadFile
+from raftkv.admin.transfer.records import BadFile
 from raftkv_cli.polling import wait_until
 from tests.cli.data.samples import OLD_RDB, RDB_FILES, TEXTS, records_in
 from tests.e2e.redis_data import contents, running_redis

@@ -6,9 +6,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from raftkv.admin.redis_import.copier import Copier
 from raftkv.errors import Unavailable
 from raftkv_cli.devcluster.processes import HOST
-from raftkv_cli.redis_import.copier import Copier
 from tests.cli.follow.sides import Sides, running_sides
 from tests.e2e.redis_data import contents, running_redis
 
@@ -82,5 +82,5 @@ def test_an_old_file_and_that_of_a_shard_are_noted_once(sides, tmp_path):
 
 def test_the_search_for_leftovers_ends_at_its_first_timeout(sides, monkeypatch):
     key_pages = Mock(side_effect=Unavailable("there is no leader"))
-    monkeypatch.setattr("raftkv_cli.redis_import.notes.key_pages", key_pages)
+    monkeypatch.setattr("raftkv.admin.redis_import.notes.key_pages", key_pages)
     assert (notes(sides), key_pages.call_count) == ("", 1)

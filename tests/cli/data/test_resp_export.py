@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv_cli.data import records, resp_streams
+from raftkv.admin.transfer import records, resp_streams
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
 from tests.compat.features import declare_tasks

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 import raftkv
+from raftkv.admin.transfer.live import KeyPoller
 from raftkv.client import Client
-from raftkv_cli.data.live import KeyPoller
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ import json
 import pytest
 
 import raftkv
-from raftkv_cli.data import records
-from raftkv_cli.data.loader import Loader
-from raftkv_cli.data.snapshot import Snapshot
+from raftkv.admin.transfer import records
+from raftkv.admin.transfer.loader import Loader
+from raftkv.admin.transfer.snapshot import Snapshot
 from tests.cli.data.samples import TEXTS
 from tests.e2e.redis_data import contents, fill, running_redis
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv_cli.redis_import.follow import follower
+from raftkv.admin.redis_import.follow import follower
 from tests.cli.follow.sides import running_sides
 
 

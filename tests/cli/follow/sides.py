@@ -2,21 +2,22 @@
 
 from contextlib import ExitStack, closing, contextmanager
 
-import click
 from click.testing import CliRunner
 
 import raftkv
 from raftkv.admin.cluster import Admin
+from raftkv.admin.redis_import.follow.advice import NAME
+from raftkv.admin.redis_import.follow.follower import Follower
+from raftkv.admin.redis_import.follow.live_source import open_live_source
+from raftkv.admin.redis_import.follow.run import claim_cluster
+from raftkv.admin.redis_import.source import parse_source_url
+from raftkv.admin.transfer.report import ImportStopped
 from raftkv.client.direct import DirectConnection
 from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from raftkv_cli.redis_import.follow.advice import NAME
-from raftkv_cli.redis_import.follow.console import Console
-from raftkv_cli.redis_import.follow.follower import Follower
-from raftkv_cli.redis_import.follow.live_source import open_live_source
-from raftkv_cli.redis_import.follow.run import claim_cluster
-from raftkv_cli.redis_import.source import parse_source_url
+from raftkv_cli.redis_import.console import TerminalConsole
+from raftkv_cli.reporter import TerminalReporter
 from tests.e2e.redis_data import contents, running_redis
 from tests.waiting import DEADLINE_SECONDS
 
@@ -41,12 +42,13 @@ class Sides:
     def following(self):
         """Yield a follower that has made its full pass."""
         settings, _ = parse_source_url(self.url, None, None, [None] * 3)
+        reporter = TerminalReporter()
         with ExitStack() as stack:
-            self.live = stack.enter_context(open_live_source(settings, DEADLINE_SECONDS))
-            self.console = stack.enter_context(closing(Console(as_json=False)))
+            self.live = stack.enter_context(open_live_source(settings, DEADLINE_SECONDS, reporter))
+            self.console = stack.enter_context(closing(TerminalConsole(as_json=False)))
             run_id = self.live.info()["run_id"]
-            clients, self.claim = claim_cluster(stack, Admin(self.target.address), run_id, DEADLINE_SECONDS)
-            follower = Follower(self.live, clients, self.claim, self.console)
+            clients, self.claim = claim_cluster(stack, Admin(self.target.address, reporter), run_id, DEADLINE_SECONDS)
+            follower = Follower(self.live, clients, self.claim, self.console, reporter)
             follower.copy_all()
             yield follower
 
@@ -75,8 +77,8 @@ def refusal(step):
     """Return the message with which `step` refuses."""
     try:
         step()
-    except click.ClickException as error:
-        return error.message
+    except ImportStopped as error:
+        return str(error)
     raise AssertionError("it was not refused")
 
 

@@ -8,12 +8,12 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
+from raftkv.admin.redis_import.follow import claim, follower, run
 from raftkv.client.direct import Unreachable
 from raftkv.errors import Unavailable
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from raftkv_cli.redis_import.follow import claim, follower, run
-from raftkv_cli.redis_import.follow.console import Console
+from raftkv_cli.redis_import.console import TerminalConsole
 from tests.cli.follow.sides import Sides, end_lease, running_node
 from tests.e2e.redis_data import running_redis
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.long
 @pytest.fixture(autouse=True)
 def cut_over_at_once(monkeypatch):
     monkeypatch.setattr(follower, "QUIET_S", 0.01)
-    monkeypatch.setattr(Console, "offer_cutover", lambda console: setattr(console, "requests", 1))
+    monkeypatch.setattr(TerminalConsole, "offer_cutover", lambda console: setattr(console, "requests", 1))
 
 
 def stopped_by(sides, effect):

@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.client.direct import DirectConnection
 from raftkv_cli.devcluster.processes import HOST
-from raftkv_cli.redis_import.follow import console
+from raftkv_cli.redis_import import console
 from tests.cli.follow.sides import refusal
 from tests.e2e.redis_data import running_redis
 from tests.waiting import DEADLINE_SECONDS, wait_until
@@ -22,7 +22,7 @@ def test_a_line_with_text_asks_first(monkeypatch, typed, requests):
     reading, writing = os.pipe()
     os.write(writing, typed)
     os.close(writing)
-    with open(reading) as stdin, closing(console.Console(as_json=False)) as terminal:
+    with open(reading) as stdin, closing(console.TerminalConsole(as_json=False)) as terminal:
         monkeypatch.setattr(sys, "stdin", stdin)
         monkeypatch.setattr(console, "_has_terminal", lambda: True)
         terminal.wait(0)

@@ -6,9 +6,9 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.admin.redis_import.follow import claim, live_source
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from raftkv_cli.redis_import.follow import claim, live_source
 from tests.cli.follow.sides import Sides, end_lease, refusal, running_node
 from tests.e2e.redis_data import contents, running_redis
 

@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
+from raftkv.admin.redis_import import keys
+from raftkv.admin.redis_import.follow import feed, large_keys
+from raftkv.admin.redis_import.follow import follower as follower_module
+from raftkv.admin.redis_import.follow.follower import FeedGap
+from raftkv.admin.redis_import.follow.guarded_writes import GuardedDestination
 from raftkv.client.pool import Connection
 from raftkv.client.protocol import Broken
-from raftkv_cli.redis_import import keys
-from raftkv_cli.redis_import.follow import feed, large_keys
-from raftkv_cli.redis_import.follow import follower as follower_module
-from raftkv_cli.redis_import.follow.follower import FeedGap
-from raftkv_cli.redis_import.follow.guarded_writes import GuardedDestination
 from tests.cli.follow.sides import refusal
 from tests.e2e.redis_data import fill
 from tests.waiting import wait_until

@@ -5,16 +5,16 @@ from contextlib import contextmanager
 
 import pytest
 
+from raftkv.admin.redis_import import keys
+from raftkv.admin.redis_import.collections import elements_of
+from raftkv.admin.redis_import.connection import SourceConnection
+from raftkv.admin.redis_import.follow.moving_lists import aligned_pages
+from raftkv.admin.redis_import.free_memory import free_bytes
+from raftkv.admin.redis_import.page_sizes import PAGE_BYTES
+from raftkv.admin.redis_import.server_info import ServerInfo
+from raftkv.admin.redis_import.source import Source, parse_source_url
+from raftkv.admin.redis_import.streams import entries_of
 from raftkv.client.pool import Connection
-from raftkv_cli.redis_import import keys
-from raftkv_cli.redis_import.collections import elements_of
-from raftkv_cli.redis_import.connection import SourceConnection
-from raftkv_cli.redis_import.follow.moving_lists import aligned_pages
-from raftkv_cli.redis_import.free_memory import free_bytes
-from raftkv_cli.redis_import.page_sizes import PAGE_BYTES
-from raftkv_cli.redis_import.server_info import ServerInfo
-from raftkv_cli.redis_import.source import Source, parse_source_url
-from raftkv_cli.redis_import.streams import entries_of
 from tests.e2e.redis_data import running_redis
 from tests.waiting import DEADLINE_SECONDS
 

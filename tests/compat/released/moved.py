@@ -34,12 +34,20 @@ MOVED_SINCE_ALL = {
     "raftkv_cli.commands.leader:MARGIN_S": "raftkv.admin.completion:MARGIN_S",
     "raftkv_cli.commands.member_plan": "raftkv.admin.member_plan",
     "raftkv_cli.config.server_option:at_node": "raftkv.admin.servers:at_node",
+    "raftkv_cli.data.checked_file": "raftkv.admin.transfer.checked_file",
+    "raftkv_cli.data.formats": "raftkv.admin.transfer.formats",
+    "raftkv_cli.data.loader": "raftkv.admin.transfer.loader",
+    "raftkv_cli.data.snapshot": "raftkv.admin.transfer.snapshot",
     "raftkv_cli.history.fetch": "raftkv.admin.rewind.fetch",
     "raftkv_cli.history.saved": "raftkv.admin.rewind.saved",
     "raftkv_cli.history:plan": "raftkv.admin.rewind.plan",
     "raftkv_cli.history:quota": "raftkv.admin.rewind.quota",
     "raftkv_cli.history:rewind": "raftkv.admin.rewind.rewind",
-    "raftkv_cli.redis_import.copier:_COLLECTIONS": "raftkv_cli.redis_import.keys:COLLECTIONS",
+    "raftkv_cli.redis_import.keys": "raftkv.admin.redis_import.keys",
+    "raftkv_cli.redis_import.page_sizes": "raftkv.admin.redis_import.page_sizes",
+    "raftkv_cli.redis_import.source": "raftkv.admin.redis_import.source",
+    "raftkv_cli.redis_import:copier": "raftkv.admin.redis_import.copier",
+    "raftkv.admin.redis_import.copier:_COLLECTIONS": "raftkv.admin.redis_import.keys:COLLECTIONS",
 }
 
 

@@ -1,0 +1,65 @@
+"""Finds the reasons why a plain import may give a wrong copy although every key is copied.
+
+They are only notes, because each can be intended. A check that either side forbids is skipped; see denials.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from raftkv.admin.redis_import.server_info import ServerInfo, write_commands
+from raftkv.admin.redis_import.source import Source
+from raftkv.admin.transfer.leftovers import LEFTOVER_ADVICE, key_pages
+from raftkv.admin.transfer.report import counted_keys, key_name
+from raftkv.client import Client
+from raftkv.errors import RaftkvError
+
+
+def read_info(source: Source) -> ServerInfo:
+    """Return what the source says about itself."""
+    return ServerInfo(source.optional("INFO", "all") or b"")
+
+
+def notes_before(info: ServerInfo) -> Iterator[str]:
+    """Yield the signs that the source lacks some of the data."""
+    if info["role"] == "slave":
+        state = "may lag behind it" if info["master_link_status"] == "up" else "is not connected to it"
+        primary = f"{info['master_host']}:{info['master_port']}"
+        yield f"the source is a replica of {primary} and {state}; import from the primary to get the current data"
+    if info["evicted_keys"] not in ("", "0"):
+        yield f"the source has evicted {info['evicted_keys']} keys to stay within maxmemory; raftkv evicts none"
+
+
+def eviction_note(count: int) -> str:
+    """Return the note for keys that the source has evicted while it was read."""
+    return (
+        f"the source has evicted {counted_keys(count)} during the import, and the copy may lack evicted keys; "
+        "raise its maxmemory to prevent that"
+    )
+
+
+def notes_after(source: Source, before: ServerInfo) -> Iterator[str]:
+    """Yield a note if the source has evicted keys or was written since it reported `before`."""
+    with suppress(RaftkvError):
+        now = read_info(source)
+        if evicted := now.growth("evicted_keys", before):
+            yield eviction_note(evicted)
+        if commands := now.called_since(before, write_commands(source)):
+            yield (
+                f"the source ran {', '.join(commands[:5])} during the import, so the copy may lack changes; "
+                "stop its writers first, or use --follow"
+            )
+
+
+def leftover_notes(source: Source, number: int, client: Client[bytes], into: int) -> Iterator[str]:
+    """Yield a note if the database `into` of `client` has a key that the source's database `number` lacks."""
+    for page in key_pages(client):
+        if source.optional("SELECT", number) is None and number:
+            return
+        replies = source.each(b"EXISTS", page)
+        source.optional("SELECT", 0)
+        if 0 in replies:
+            example = key_name(page[replies.index(0)])
+            yield f'database {into} has keys that the source lacks, such as "{example}"; {LEFTOVER_ADVICE}'
+            return

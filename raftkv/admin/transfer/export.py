@@ -1,0 +1,108 @@
+"""Copies one moment of each group of a cluster, and writes its keys as an export."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Collection, Iterator
+from contextlib import ExitStack
+from itertools import chain
+from typing import IO, Final
+
+import msgspec
+
+from raftkv.admin.cluster import Admin
+from raftkv.admin.reporter import Progress
+from raftkv.admin.sharding.copies import Check, copy_groups
+from raftkv.admin.transfer.json_lines import MARKER, VERSION, to_line
+from raftkv.admin.transfer.libraries import omitted_libraries
+from raftkv.admin.transfer.resp_export import RespExport
+from raftkv.admin.transfer.snapshot import Snapshot, records_of
+from raftkv.backup.download import read_state
+from raftkv.backup.manifest import Source
+from raftkv.errors import Unavailable
+
+_PROGRESS_KEYS: Final = 1000
+
+ShowLine = Callable[[object], None]
+
+
+def take_snapshots(
+    spools: ExitStack, admin: Admin, slots: range, without: Collection[str], *, timeout_s: float, allow_stale: bool
+) -> list[Snapshot]:
+    """Copy the groups that own `slots`, except those `without`, to temporary files that last as long as `spools`."""
+    snapshots: list[Snapshot] = []
+    is_sharded = False
+
+    def copy(nodes: Admin, check: Check) -> Source:
+        def fill(source: Source, pages: Iterator[bytes]) -> Source:
+            nonlocal is_sharded
+            is_sharded |= source.shards is not None
+            check(source)
+            snapshots[-1].fill(source, pages, progress)
+            return source
+
+        snapshots.append(Snapshot(spools.enter_context(tempfile.TemporaryFile())))  # noqa: SIM115
+        with admin.reporter.progress("reading") as progress:
+            return read_state(
+                list(nodes.resolved_addresses()),
+                lambda address: admin.open_connection(address, timeout_s=timeout_s),
+                fill,
+                timeout_s=timeout_s,
+                allow_stale=allow_stale,
+                what="export",
+            )
+
+    try:
+        copy_groups(admin, copy, slots, without)
+    except Unavailable as error:
+        hint = ". Nothing was exported; --without GROUP exports the other groups" if is_sharded else ""
+        raise Unavailable(f"{error}{hint}") from error
+    return snapshots
+
+
+def write_export(
+    output: IO[bytes], form: str, snapshots: list[Snapshot], db: int | None, progress: Progress, show: ShowLine | None
+) -> tuple[int, list[str]]:
+    """Write an export in the format `form`. Return the number of keys, and the warnings about them.
+
+    If `show` is given, it gets the JSON Lines in place of `output`, before they are encoded.
+    """
+    count, total = 0, sum(snapshot.estimated_keys() for snapshot in snapshots)
+    warnings: list[str] = []
+
+    def count_key() -> None:
+        nonlocal count
+        count += 1
+        if count % _PROGRESS_KEYS == 0:
+            progress(count, max(count, total))
+
+    if form == "resp":
+        commands = RespExport(snapshots, db)
+        commands.write(output, count_key)
+        warnings += commands.warnings()
+    else:
+        _write_lines(output, snapshots, db, count_key, show)
+    if form != "resp" or db is not None:
+        warnings += omitted_libraries(snapshots)
+    output.flush()
+    progress(count, count)
+    return count, warnings
+
+
+def _write_lines(
+    output: IO[bytes], snapshots: list[Snapshot], db: int | None, count_key: Callable[[], None], show: ShowLine | None
+) -> None:
+    encode = msgspec.json.Encoder().encode
+
+    def write(line: object) -> None:
+        if show:
+            show(line)
+        else:
+            output.write(encode(line) + b"\n")
+
+    write({MARKER: "begin", "version": VERSION})
+    for record in chain.from_iterable(records_of(snapshot, db) for snapshot in snapshots):
+        write(to_line(record))
+        if not record.more:
+            count_key()
+    write({MARKER: "end"})
