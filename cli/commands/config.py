@@ -9,6 +9,7 @@ import time
 import click
 from msgspec import Struct
 
+from raftkv.admin.diagnosis.checks import expiry_findings
 from raftkv.backup.location import check_location, redacted
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
@@ -19,7 +20,6 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import ignored_password
 from raftkv_cli.config.options import Setting, SettingsCommand, as_text, found_in, origin, unknown_variables
 from raftkv_cli.config.value_types import PathOrUrlType
-from raftkv_cli.diagnosis.checks import expiry_findings
 from raftkv_cli.output import json_option, print_json, print_line, print_table
 
 

@@ -1,1 +1,0 @@
-"""The former path of `checks`, for `raftkv config check`."""
