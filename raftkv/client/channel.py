@@ -33,6 +33,11 @@ def pool_of(client: Client[Any] | AsyncClient[Any]) -> object:
     return client._pool
 
 
+def follow_empty_node(client: Client[Any]) -> None:
+    """Let `client` accept another cluster id until it knows a founding, because its only node may yet join a cluster."""
+    client._pool.core.follows_empty_node = True
+
+
 def founding_of(client: Client[Any] | AsyncClient[Any]) -> bytes:
     """Return the founding id of the cluster that has answered `client`, or empty. Each founding reuses all numbers."""
     return client._pool.core.founding.id

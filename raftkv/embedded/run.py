@@ -20,6 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from raftkv.client import AsyncClient
+from raftkv.client.channel import follow_empty_node
 from raftkv.client.portable import Portable
 from raftkv.embedded.at_exit import run_last
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings, RaftkvError, StorageError, Unavailable
@@ -189,6 +190,8 @@ class LocalRun(Run):
         self._ephemeral = settings.data_dir is None
         self._server = Server(settings, greet, elsewhere, lock_wait_s=lock_wait_s)
         super().__init__(settings.name, url, self._server.local_reader(), self._server.connect)
+        if settings.joins_caller:
+            follow_empty_node(self.client)
         self.adopt = self._server.adopt
         self._loop = new_event_loop()
         self._unpaused = threading.Event()

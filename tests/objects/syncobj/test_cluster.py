@@ -88,6 +88,29 @@ def test_a_node_that_lost_its_directory_rejoins(make: MakeObject, tmp_path: Path
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("wiped", [0, 2], ids=["initial", "added"])
+def test_a_wiped_node_of_a_grown_cluster_may_start_first(make: MakeObject, tmp_path: Path, wiped: int) -> None:
+    """Its list of nodes is not the one with which the cluster was founded."""
+    places = addresses(3)
+
+    def start(place, others=places):
+        return make(own=place, others=others, journalFile=str(tmp_path / place), dynamicMembershipChange=True)
+
+    objects = [start(place, places[:2]) for place in places[:2]]
+    assert objects[0].add(sync=True) == 1
+    objects.append(start(places[2]))
+    wait_until("all vote", lambda: all(all_vote(one, 3) for one in objects), SECONDS)
+    for one in objects:
+        one.destroy_synchronous()
+    shutil.rmtree(tmp_path / f"{places[wiped]}.raftkv")
+    first = start(places[wiped])
+    first.waitBinded()
+    for place in set(places) - {places[wiped]}:
+        start(place)
+    assert first.add(sync=True, timeout=SECONDS) == 2
+
+
+@pytest.mark.long
 def test_nodes_come_and_go(make: MakeObject, tmp_path: Path) -> None:
     """A node that names the others joins them if they run already, one that only follows has no vote, and one that is removed is gone."""
     places = addresses(3)
