@@ -12,9 +12,13 @@ from dataclasses import dataclass, field
 
 import pytest
 
-WEIGHTS = {"kv": 9, "objects": 9, "cli": 7, "router": 6, "e2e": 6, "server": 4, "sim": 4, "client": 3, "shards": 3}
+WEIGHTS = {
+    "objects": 17, "kv": 15, "router": 14, "cli": 11, "fs": 7, "e2e": 6, "client": 3, "server": 3, "storage": 3,
+    "backup": 2, "codec": 2, "coordination": 2, "fuzz": 2, "history": 2, "raft": 2, "replica": 2, "shards": 2,
+    "benchmarks": 1, "documents": 1, "lua": 1, "tasks": 1, "tls": 1,
+}  # fmt: skip
 """Each folder's percentage of the tests' time, as `PYTEST_ARGS=-v` prints it. It affects only the workers' balance."""
-DEFAULT_WEIGHT = 0.5
+DEFAULT_WEIGHT = 0.2
 BATCH = 20
 """A worker gets this many tests at a time, so that it stops soon after another one's failure under `-x`."""
 
