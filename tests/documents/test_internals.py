@@ -1,5 +1,6 @@
-"""The example and the tables of tags in docs/internals/ agree with the code."""
+"""The example and the tables in docs/internals/ agree with the code."""
 
+import configparser
 import re
 import runpy
 
@@ -32,6 +33,17 @@ def test_the_example_command_works(monkeypatch, tmp_path):
     assert replies == [OK, OK, OK]
     assert isinstance(missing, Failure)
     assert driver.read("MGET a b") == [b"2", b"1"]
+
+
+def test_the_architecture_lists_the_packages_in_the_order_of_their_imports():
+    config = configparser.ConfigParser()
+    config.read(ROOT / "setup.cfg", encoding="utf-8")
+    layers = ["cli | benchmarks", *config["importlinter:contract:layers"]["layers"].strip().splitlines()]
+    depths = {name: depth for depth, layer in enumerate(layers) for name in layer.split(" | ")}
+    first_cells = re.findall(r"(?m)^\|[^|]+", read("architecture.md").partition("## Packages")[2])
+    listed = re.findall(r"`(\w+)/?`", "".join(first_cells))
+    assert set(listed) == set(depths)
+    assert listed == sorted(listed, key=depths.get)
 
 
 def test_the_state_format_lists_every_command_tag():
