@@ -119,7 +119,7 @@ $(SITE_TOOLS): $(DEPENDENCIES)
 	@$(call install,--no-compile -r $(VENV)/site.txt)
 	@touch $@
 
-# Compile the tests once, or each test process would do so at the same time as the others. The real run reports any errors.
+# Where every process collects all tests, compile them once beforehand. The real run reports any errors.
 $(COMPILED): | $(DEVELOPMENT)
 	@printf '%s\n' tests/[a-z]*/ | xargs -P 2 -n 10 $(BIN)/python -m pytest --collect-only -p no:cacheprovider > /dev/null 2>&1 || true
 	@touch $@
@@ -136,7 +136,7 @@ install: $(INSTALLED) $(DEVELOPMENT)
 demo: $(INSTALLED)
 	$(BIN)/raftkv demo
 
-test: install $(COMPILED)
+test: install
 	$(PYTEST) -p tests.by_folder -n $(TESTERS) -m "not long" --ignore tests/test_conventions.py $(PYTEST_ARGS)
 
 test-slow: install $(COMPILED)
