@@ -39,6 +39,7 @@ Inside a node::
     text/             files, durations and sizes as people write them; safe terminal output
     backup/           the backup format, retention and restoring
     history/          old checkpoints and entries, from which the past is rebuilt
+    continuous/       continuous backup of those entries, and restoring from it
     server/           sockets, settings and the process
     sim/              the deterministic simulator
 

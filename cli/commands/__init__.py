@@ -15,6 +15,7 @@
     member        `member`: list and change the members
     autopilot     `autopilot status`, `pause` and `resume`
     backup        `backup create`, `verify` and `restore`
+    backup_log    what the last two do with a continuous backup
     users         `users reset`: reset the default user offline
     recover       `recover`: force a new cluster from one node
     wal           `wal inspect`

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 import msgspec
@@ -40,6 +40,9 @@ from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 from raftkv_cli.shards.backups import print_backups
 from raftkv_cli.shards.option import group_option
 
+if TYPE_CHECKING:
+    from raftkv.backup.restore import Restored
+
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
@@ -48,6 +51,13 @@ def _key_option(help: str) -> Callable[[_Function], _Function]:
     return click.option(
         "--backup-key-file", "--key-file", cls=Setting, type=UserPath(dir_okay=False), show_envvar=True, help=help
     )
+
+
+def _replay_options(command: _Function) -> _Function:
+    """Add the options that select a state of a continuous backup."""
+    at = click.option("--at", type=MomentType(), help="A moment of the continuous backup in SRC.  [default: the last]")
+    log = click.option("--log", metavar="NAME", help="Which log, if several clusters or groups have written to SRC.")
+    return at(log(command))
 
 
 @click.group()
@@ -135,16 +145,24 @@ def _write_past(place: Callable[[Source], Location], passphrase: bytes | None, i
 
 @backup.command()
 @click.argument("source", metavar="SRC")
+@_replay_options
 @_key_option("The file with the passphrase of an encrypted backup.")
 @config_option
 @json_option
-def verify(source: str, backup_key_file: Path | None, as_json: bool) -> None:
+def verify(source: str, at: Moment | None, log: str | None, backup_key_file: Path | None, as_json: bool) -> None:
     """Check that the backup at SRC is complete and undamaged.
 
     This reads all of it, and needs no cluster. The exit code is 1 if the backup cannot be restored.
+
+    If SRC is the location in backup_to of a continuous backup, its writes are replayed in a temporary directory.
     """
+    from raftkv_cli.commands import backup_log
+
     location = locate(source, what="SRC", warn=_warn)
     passphrase, checked = _passphrase(backup_key_file), {}
+    if (catalog := backup_log.catalog_of(location, passphrase, at, log)) is not None:
+        backup_log.verify(catalog, at, log, _warn, as_json=as_json)
+        return
     for place in group_backups(location) or [location]:
         try:
             found = Backup(place, passphrase)
@@ -177,6 +195,7 @@ def verify(source: str, backup_key_file: Path | None, as_json: bool) -> None:
     help="Stop the original cluster even if it has a leader. Its writes since the backup are lost.",
 )
 @click.option("--cluster-name", type=NameType(), help="Rename the cluster.  [default: the name in the backup]")
+@_replay_options
 @_key_option("The file with the passphrase of an encrypted backup.")
 @config_option
 @json_option
@@ -188,10 +207,14 @@ def restore(
     new_cluster: bool,
     replace_cluster: bool,
     cluster_name: str | None,
+    at: Moment | None,
+    log: str | None,
     backup_key_file: Path | None,
     as_json: bool,
 ) -> None:
     """Fill an empty data directory from the backup at SRC.
+
+    SRC is one full backup, or the location in backup_to of a continuous backup.
 
     Restore on one machine only. The result is a cluster of one node, which the others join with empty directories.
     The node refuses to serve while the original cluster has a leader; otherwise that cluster's nodes stop when they
@@ -201,7 +224,9 @@ def restore(
     """
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.backup import restore as restoring
+    from raftkv.continuous.replay import Replay, ancestors_of_backup, record_descent
     from raftkv.server.startup.data_directory import WAL_SETTINGS
+    from raftkv_cli.commands import backup_log
 
     if peer.host in WILDCARDS:
         raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")
@@ -209,14 +234,17 @@ def restore(
         raise InvalidSettings("--new-cluster leaves the original running and --replace-cluster stops it; give only one")
     warn_of_ignored("cluster_name")
     location = locate(source, what="SRC", warn=_warn)
-    if parts := group_backups(location):
-        options = _restore_options(new_cluster, replace_cluster, cluster_name, backup_key_file)
-        raise BackupError(
-            f"{location} holds a sharded cluster, and each group needs its own node. Run:\n"
-            + "".join(f"  raftkv backup restore {_source_word(part)} {options}\n" for part in parts)
-            + "Then start these nodes, and run `raftkv shard resume` with all of them in --server"
-        )
-    found = Backup(location, _passphrase(backup_key_file))
+    passphrase = _passphrase(backup_key_file)
+    options = _restore_options(new_cluster, replace_cluster, cluster_name, backup_key_file)
+    found: Backup | Replay
+    if (catalog := backup_log.catalog_of(location, passphrase, at, log)) is not None:
+        found = backup_log.replay_to_restore(catalog, at, log, _warn, options)
+        ancestors = found.ancestors
+    else:
+        _refuse_groups(location, options)
+        found = Backup(location, passphrase)
+        ancestors = () if new_cluster else ancestors_of_backup(location, found.manifest)
+    finish = partial(record_descent, ancestors) if ancestors and not new_cluster else None
     target = restoring.Target(
         data_dir=data_dir,
         name=name,
@@ -226,14 +254,28 @@ def restore(
         replace_cluster=replace_cluster,
     )
     with interrupt_on_sigterm(), progress_bar("restoring") as progress:
-        restored = restoring.restore(found, target, WAL_SETTINGS, progress)
+        restored = restoring.restore(found, target, WAL_SETTINGS, progress, finish=finish)
     if as_json:
         print_json(restored)
         return
+    print_line(f"restored {_described(found.manifest) if isinstance(found, Backup) else backup_log.described(found)}")
+    _print_next_steps(restored, data_dir, peer, new_cluster=new_cluster)
+
+
+def _refuse_groups(location: Location, options: str) -> None:
+    if parts := group_backups(location):
+        raise BackupError(
+            f"{location} holds a sharded cluster, and each group needs its own node. Run:\n"
+            + "".join(f"  raftkv backup restore {_source_word(part)} {options}\n" for part in parts)
+            + "Then start these nodes, and run `raftkv shard resume` with all of them in --server"
+        )
+
+
+def _print_next_steps(restored: Restored, data_dir: Path, peer: Address, *, new_cluster: bool) -> None:
+    name = restored.name
     cluster = f"the new cluster {restored.cluster_name}"
     if not new_cluster:
         cluster = f"{restored.cluster_name} in the new epoch {restored.epoch}"
-    print_line(f"restored {_described(found.manifest)}")
     print_line(f"{name} is the only voter of {cluster}. Revisions and tokens continue above {restored.revision}.")
     print_line("Start it with its usual settings, or with:")
     print_line(

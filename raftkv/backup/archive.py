@@ -33,9 +33,10 @@ from raftkv.backup.pages import DATA_FILE, decode_page, frame, unframe
 from raftkv.errors import BackupError, StorageError
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.state_machine import decode_position
+from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
 
-_SCHEDULED_NAME: Final = re.compile(r".+-(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3})Z-(?P<cluster_id>[0-9a-f]{8})")
+SCHEDULED_NAME: Final = re.compile(r".+-(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3})Z-(?P<cluster_id>[0-9a-f]{8})")
 """Matches what `retention.name_of` returns."""
 
 Progress = Callable[[int, int], None]
@@ -178,7 +179,7 @@ def _abridged(problems: dict[str, str]) -> list[str]:
 def _newest_scheduled(location: Location) -> tuple[list[str], dict[str, str]]:
     """Return the newest readable scheduled backup of each cluster or group in `location`, newest first, and the error
     for each name that had to be skipped."""
-    names = filter(None, map(_SCHEDULED_NAME.fullmatch, location.directories()))
+    names = filter(None, map(SCHEDULED_NAME.fullmatch, location.directories()))
     newest: dict[str, str] = {}
     problems = {}
     seen_epochs = set()
@@ -205,6 +206,7 @@ class Backup:
         self._location = location
         found = read_manifest(location)
         self.manifest = manifest = found.manifest
+        self.source = manifest.source
         self._cipher: Cipher | None = None
         if manifest.salt is not None:
             if passphrase is None:
@@ -246,6 +248,11 @@ class Backup:
         if checksum.hexdigest() != manifest.data_sha256 or count != manifest.rows:
             raise BackupError(f"{DATA_FILE} is damaged or belongs to another backup: its checksum is wrong")
         _check_position(position_row, manifest.source)
+
+    def load(self, store: Store, progress: Progress = no_progress) -> None:
+        """Write all rows to `store`. Raises like `rows`."""
+        for rows in self.rows(progress):
+            store.write(dict(rows))
 
     def verify(self, progress: Progress = no_progress) -> None:
         """Read all rows. Raises like `rows`."""

@@ -50,13 +50,14 @@ class Destination(Struct, frozen=True):
         return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
 
 
-def _write_frame(pipe: IO[bytes], data: bytes) -> None:
+def write_frame(pipe: IO[bytes], data: bytes) -> None:
+    """Send one frame."""
     pipe.write(_LENGTH.pack(len(data)))
     pipe.write(data)
     pipe.flush()
 
 
-def _read_frame(pipe: IO[bytes]) -> bytes:
+def read_frame(pipe: IO[bytes]) -> bytes:
     """Return the next frame. Raises `EOFError` if the other process has closed the pipe."""
     if len(header := pipe.read(_LENGTH.size)) == _LENGTH.size:
         [length] = _LENGTH.unpack(header)
@@ -65,18 +66,18 @@ def _read_frame(pipe: IO[bytes]) -> bytes:
     raise EOFError
 
 
-class ChildBackupSet:
-    """A `BackupSet` in a new process. After an error, only `close` may be called.
+class ChildProcess:
+    """A new process that runs `module`, and answers frames.
 
     Raises:
         BackupError: the process cannot be started.
     """
 
-    def __init__(self, destination: Destination) -> None:
+    def __init__(self, module: str) -> None:
         try:
             # Its own session keeps Ctrl-C away. Libraries' messages would break the log's format, and may hold secrets.
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", __name__],
+                [sys.executable, "-P", "-m", module],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
@@ -86,6 +87,50 @@ class ChildBackupSet:
         except OSError as error:
             raise BackupError(f"cannot start the backup process: {error}") from error
         self._input, self._output = cast(IO[bytes], self._process.stdin), cast(IO[bytes], self._process.stdout)
+
+    def close(self) -> None:
+        """End the process, once it has discarded any unfinished backup."""
+        with suppress(OSError):
+            self._input.close()
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(CLEANUP_S)
+        self.kill()
+        self._process.wait()
+        self._output.close()
+
+    def kill(self) -> None:
+        """End the process now. Thread-safe."""
+        self._process.kill()
+
+    def has_exited(self) -> bool:
+        """Return whether the process has ended."""
+        return self._process.poll() is not None
+
+    def _send(self, data: bytes) -> bool:
+        """Return False if the child has exited. `_receive` then raises the reason."""
+        try:
+            write_frame(self._input, data)
+        except OSError:
+            return False
+        return True
+
+    def _receive(self, result: type[_Result]) -> _Result:
+        try:
+            failure, value = msgspec.json.decode(read_frame(self._output))
+        except EOFError:
+            code = self._process.wait()
+            how = f"was killed by signal {-code}, perhaps for lack of memory" if code < 0 else f"exited with {code}"
+            raise BackupError(f"the backup process {how}") from None
+        if failure is not None:
+            raise BackupError(failure)
+        return msgspec.convert(value, result)
+
+
+class ChildBackupSet(ChildProcess):
+    """A `BackupSet` in a new process. After an error, only `close` may be called."""
+
+    def __init__(self, destination: Destination) -> None:
+        super().__init__(__name__)
         self._send(msgspec.json.encode(destination))
 
     def warnings(self) -> list[str]:
@@ -120,46 +165,13 @@ class ChildBackupSet:
         """See `BackupSet`."""
         return self._call(list[str], "unreadable")
 
-    def close(self) -> None:
-        """End the process, once it has discarded any unfinished backup."""
-        with suppress(OSError):
-            self._input.close()
-        with suppress(subprocess.TimeoutExpired):
-            self._process.wait(CLEANUP_S)
-        self.kill()
-        self._process.wait()
-        self._output.close()
-
-    def kill(self) -> None:
-        """End the process now. Thread-safe."""
-        self._process.kill()
-
     def _call(self, result: type[_Result], *call: object) -> _Result:
         self._send(msgspec.json.encode(call))
         return self._receive(result)
 
-    def _send(self, data: bytes) -> bool:
-        """Return False if the child has exited. `_receive` then raises the reason."""
-        try:
-            _write_frame(self._input, data)
-        except OSError:
-            return False
-        return True
-
-    def _receive(self, result: type[_Result]) -> _Result:
-        try:
-            failure, value = msgspec.json.decode(_read_frame(self._output))
-        except EOFError:
-            code = self._process.wait()
-            how = f"was killed by signal {-code}, perhaps for lack of memory" if code < 0 else f"exited with {code}"
-            raise BackupError(f"the backup process {how}") from None
-        if failure is not None:
-            raise BackupError(failure)
-        return msgspec.convert(value, result)
-
 
 def _pages(calls: IO[bytes]) -> Iterator[bytes]:
-    while page := _read_frame(calls):
+    while page := read_frame(calls):
         yield page
 
 
@@ -183,23 +195,34 @@ def _execute(backups: BackupSet, warnings: list[str], call: list[Any], calls: IO
     raise BackupError("the backup process is of another release than the node; restart the node")
 
 
-def _serve() -> None:
-    """The child's main function."""
+def become_child() -> tuple[IO[bytes], IO[bytes]]:
+    """Set this process up as a child. Return the pipes for the calls and for the replies."""
     calls, replies = sys.stdin.buffer, os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # a library may print
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # if a supervisor signals all processes, the node ends this one
     with suppress(OSError):  # when memory runs out, Linux should kill this process rather than the node
         Path("/proc/self/oom_score_adj").write_text("1000", encoding="ascii")
+    return calls, replies
+
+
+def failure_reply(error: Exception) -> bytes:
+    """Return the reply that makes the parent raise `BackupError`."""
+    reason = str(error) if isinstance(error, RaftkvError) else f"{type(error).__name__}: {redacted(str(error))}"
+    return msgspec.json.encode([reason.encode(errors="replace").decode(), None])
+
+
+def _serve() -> None:
+    """The child's main function."""
+    calls, replies = become_child()
     warnings: list[str] = []
     try:
-        backups = msgspec.json.decode(_read_frame(calls), type=Destination).open(warnings.append)
+        backups = msgspec.json.decode(read_frame(calls), type=Destination).open(warnings.append)
         while True:
-            result = _execute(backups, warnings, msgspec.json.decode(_read_frame(calls)), calls)
-            _write_frame(replies, msgspec.json.encode([None, result]))
+            result = _execute(backups, warnings, msgspec.json.decode(read_frame(calls)), calls)
+            write_frame(replies, msgspec.json.encode([None, result]))
     except Exception as error:
-        reason = str(error) if isinstance(error, RaftkvError) else f"{type(error).__name__}: {redacted(str(error))}"
         with suppress(OSError):  # the node has gone
-            _write_frame(replies, msgspec.json.encode([reason.encode(errors="replace").decode(), None]))
+            write_frame(replies, failure_reply(error))
 
 
 if __name__ == "__main__":

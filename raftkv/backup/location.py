@@ -31,6 +31,21 @@ class Location(Protocol):
     def child(self, name: str) -> Location:
         """Return the subdirectory `name`."""
 
+    def parent(self) -> Location:
+        """Return the directory that holds this one."""
+
+    def for_thread(self) -> Location:
+        """Return the same directory, for use in another thread. It may open another connection."""
+
+    def exists(self) -> bool:
+        """Return whether the directory exists. In an object store, every directory of an existing bucket does."""
+
+    def get(self, name: str) -> bytes:
+        """Return a small file, with few requests. Raises `FileNotFoundError` if there is none."""
+
+    def put(self, name: str, data: bytes) -> None:
+        """Durably create a small file in a directory that exists, with few requests."""
+
     def names(self) -> list[str]:
         """Return the names of all entries; none if the directory does not exist."""
 
@@ -85,7 +100,7 @@ def locate(where: str, *, what: str = "the location", warn: Callable[[str], None
     if isinstance(system, LocalFileSystem):
         return LocalDirectory(Path(path))
     shown, argument = redacted_after_login(where), with_user_only(where)
-    return RemoteDirectory(system, path.rstrip("/"), shown.rstrip("/"), argument.rstrip("/"))
+    return RemoteDirectory(system, path.rstrip("/"), shown.rstrip("/"), argument.rstrip("/"), where)
 
 
 @contextmanager
@@ -115,6 +130,22 @@ class LocalDirectory:
     def child(self, name: str) -> Location:
         return LocalDirectory(self._path / name)
 
+    def parent(self) -> Location:
+        return LocalDirectory(self._path.absolute().parent)
+
+    def for_thread(self) -> Location:
+        return self
+
+    def exists(self) -> bool:
+        return self._path.is_dir()
+
+    def get(self, name: str) -> bytes:
+        return (self._path / name).read_bytes()
+
+    def put(self, name: str, data: bytes) -> None:
+        with self._new_file(name) as file:
+            file.write(data)
+
     def names(self) -> list[str]:
         try:
             return os.listdir(self._path)
@@ -131,12 +162,18 @@ class LocalDirectory:
     def create(self, name: str) -> Iterator[BinaryIO]:
         created = [path for path in (self._path, *self._path.parents) if not path.exists()]
         self._path.mkdir(0o700, parents=True, exist_ok=True)
+        with self._new_file(name) as file:
+            yield file
+        for path in created:
+            sync_directory(path.parent)
+
+    @contextmanager
+    def _new_file(self, name: str) -> Iterator[BinaryIO]:
         with open(self._path / name, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             yield file
             file.flush()
             sync_file(file.fileno())
-        for directory in (self._path, *(path.parent for path in created)):
-            sync_directory(directory)
+        sync_directory(self._path)
 
     def delete(self, name: str) -> None:
         (self._path / name).unlink(missing_ok=True)
@@ -188,7 +225,8 @@ class _Upload:
 class RemoteDirectory:
     """A `Location` in an fsspec file system. In an object store, a directory is only a prefix of names."""
 
-    def __init__(self, system: Any, path: str, shown: str, argument: str = "") -> None:
+    def __init__(self, system: Any, path: str, shown: str, argument: str = "", url: str = "") -> None:
+        self._url = url
         self._system = system
         self._path = path
         self._shown = shown
@@ -204,8 +242,37 @@ class RemoteDirectory:
 
     def child(self, name: str) -> Location:
         return RemoteDirectory(
-            self._system, f"{self._path}/{name}", f"{self._shown}/{name}", f"{self._argument}/{name}"
+            self._system, f"{self._path}/{name}", f"{self._shown}/{name}", f"{self._argument}/{name}", self._url
         )
+
+    def parent(self) -> Location:
+        if self._path == self._bucket:
+            return self
+        names = (name.rpartition("/")[0] for name in (self._path, self._shown, self._argument))
+        path, shown, argument = names
+        return RemoteDirectory(self._system, path, shown, argument, self._url)
+
+    def for_thread(self) -> Location:
+        if self._system.async_impl or not self._url:  # an asynchronous one runs all requests on its own event loop
+            return self
+        system, _ = open_file_system(self._url, no_warning)
+        return RemoteDirectory(system, self._path, self._shown, self._argument, self._url)
+
+    def exists(self) -> bool:
+        return bool(self.names() or self._system.exists(self._bucket or self._path or "/"))
+
+    def get(self, name: str) -> bytes:
+        if not self._system.async_impl:
+            with self.read(name) as file:
+                return b"".join(iter(lambda: file.read(1 << 20), b""))
+        if "s3" in self._system.protocol:
+            with suppress(TypeError):  # an older s3fs lacks the option, and does not ask for the size first
+                return bytes(self._system.cat_file(f"{self._path}/{name}", max_concurrency=1))
+        return bytes(self._system.cat_file(f"{self._path}/{name}"))
+
+    def put(self, name: str, data: bytes) -> None:
+        with _Upload(self._system.open(f"{self._path}/{name}", "wb")) as file:
+            file.write(data)
 
     def _types(self) -> dict[str, str]:
         try:

@@ -9,16 +9,21 @@ from __future__ import annotations
 import hashlib
 import re
 from datetime import UTC, datetime
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from raftkv.codec.origin import MAX_INCARNATIONS, Origin
+from raftkv import __version__
+from raftkv.codec.origin import MAX_INCARNATIONS, Origin, origin_of
 from raftkv.errors import BackupError
+from raftkv.kv.encoding import FOUNDING_ROW
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
+from raftkv.kv.state_machine import read_position
 from raftkv.kv.store import Rows
-from raftkv.raft.types import Incarnation
+from raftkv.raft.membership import decode_configuration
+from raftkv.raft.types import Configuration, Incarnation
+from raftkv.storage.identity import Identity
 
 MANIFEST_FILE: Final = "manifest.json"
 FORMAT_VERSION: Final = 1
@@ -65,6 +70,7 @@ class Source(Struct, frozen=True, kw_only=True):
         founding: the founding id, if the state has one.
         incarnations: those of the members. Releases before 0.3.0 record neither of the two.
         shards: set if the cluster is sharded. The backup then holds only one group.
+        clock_ms: the log's clock at `index`, which places the backup among the pieces of a continuous backup.
     """
 
     cluster_name: _Name
@@ -82,6 +88,7 @@ class Source(Struct, frozen=True, kw_only=True):
     founding: Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
     incarnations: Annotated[tuple[Incarnation, ...], Meta(max_length=MAX_INCARNATIONS)] = ()
     shards: GroupMap | None = None
+    clock_ms: _Natural | UnsetType = UNSET
 
     @property
     def origin(self) -> Origin:
@@ -92,6 +99,37 @@ class Source(Struct, frozen=True, kw_only=True):
     def created(self) -> datetime:
         """`created_ms` as a time in UTC."""
         return datetime.fromtimestamp(self.created_ms // 1000, UTC)
+
+
+def state_facts(rows: Rows) -> dict[str, Any]:
+    """Return the fields of a `Source` that the state `rows` determines."""
+    position = read_position(rows)
+    members = Configuration() if position.configuration is None else decode_configuration(position.configuration)
+    origin = origin_of(rows.get(FOUNDING_ROW) or b"", members)
+    return {
+        "index": position.index,
+        "term": position.term,
+        "machine_version": position.version,
+        "digest": position.digest.hex(),
+        "founding": origin.founding.hex(),
+        "incarnations": origin.incarnations,
+        "shards": group_map_of(rows),
+    }
+
+
+def describe_state(identity: Identity, rows: Rows, created_ms: int, estimated_rows: int) -> Source:
+    """Return the source of a backup of `rows`, the state of the node `identity`."""
+    return Source(
+        cluster_name=identity.cluster_name,
+        cluster_id=identity.cluster_id.hex(),
+        first_cluster_id=identity.first_cluster_id.hex(),
+        epoch=identity.epoch,
+        node=identity.node,
+        release=__version__,
+        created_ms=created_ms,
+        estimated_rows=estimated_rows,
+        **state_facts(rows),
+    )
 
 
 class Manifest(Struct, frozen=True, kw_only=True):

@@ -47,6 +47,14 @@ def read_page(rows: Rows, start: bytes) -> tuple[bytes, bytes] | None:
     return (msgspec.msgpack.encode(items), items[-2] + b"\0") if items else None
 
 
+def pages_of(rows: Rows) -> Iterator[bytes]:
+    """Yield all pages of `rows`."""
+    start = b""
+    while (found := read_page(rows, start)) is not None:
+        page, start = found
+        yield page
+
+
 def decode_page(page: bytes) -> dict[bytes, bytes]:
     """Return the rows of `page`, in order.
 

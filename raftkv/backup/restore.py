@@ -16,23 +16,24 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from raftkv.backup.archive import Backup, Progress, no_progress
-from raftkv.backup.manifest import Source
+from raftkv.backup.archive import Progress, no_progress
+from raftkv.backup.manifest import Source, describe_state
 from raftkv.errors import BackupError, Busy
 from raftkv.kv.restore import begin_restored_state
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.store import Ranges, Rows, Store, Writes
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, HardState, Member, SnapshotMeta
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.storage.damaged import STATE_PATH
-from raftkv.storage.disk import OsDisk, sync_directory
+from raftkv.storage.disk import Disk, OsDisk, sync_directory
 from raftkv.storage.identity import IDENTITY_PATHS, Identity, create_identity, random_incarnation
-from raftkv.storage.restore_marks import RESTORED_PATH, store_mark
+from raftkv.storage.restore_marks import DESCENT_PATH, RESTORED_PATH, store_mark
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine, RocksStore
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH
@@ -43,8 +44,21 @@ STAGING: Final = "restore-incomplete"
 CLOCK_TOLERANCE_MS: Final = 60_000
 """How far this machine's clock may be behind the time of the backup."""
 
-_MOVE_ORDER: Final = (STATE_PATH, *IDENTITY_PATHS, LOG_DIRECTORY, RESTORED_PATH, HARD_STATE_PATH)
+_MOVE_ORDER: Final = (STATE_PATH, *IDENTITY_PATHS, LOG_DIRECTORY, DESCENT_PATH, RESTORED_PATH, HARD_STATE_PATH)
 _STALL_PAUSE_S: Final = 0.02
+
+
+Finish = Callable[[Disk, Source, Rows], object]
+"""Called with a complete directory before it is moved up, and with the restored cluster's description and state."""
+
+
+class Restorable(Protocol):
+    """A full backup, or a moment of a continuous one. After `load`, `source` describes the loaded state."""
+
+    source: Source
+
+    def load(self, store: Store, progress: Progress) -> None:
+        """Put the state into the empty `store`. Raises `BackupError`."""
 
 
 class Target(Struct, frozen=True, kw_only=True):
@@ -77,11 +91,12 @@ class Restored(Struct, frozen=True):
 
 
 def restore(
-    backup: Backup,
+    backup: Restorable,
     target: Target,
     wal_settings: WalSettings,
     progress: Progress = no_progress,
     wall_ns: Callable[[], int] = time.time_ns,
+    finish: Finish | None = None,
 ) -> Restored:
     """Restore `backup` into the data directory of `target`, which stays empty after an error.
 
@@ -91,12 +106,8 @@ def restore(
         BackupError: the backup is damaged, the directory is not empty, or the clock is behind.
         StorageError, OSError: the directory cannot be written.
     """
-    source, directory = backup.manifest.source, target.data_dir
-    if wall_ns() // 1_000_000 < source.created_ms - CLOCK_TOLERANCE_MS:
-        raise BackupError(
-            f"the backup was taken at {source.created:%Y-%m-%d %H:%M:%S} UTC, which is in the future by this "
-            "machine's clock. Fencing tokens are derived from that clock, so correct it first"
-        )
+    directory = target.data_dir
+    _check_clock(backup.source, wall_ns())
     _check_empty(directory)
     existed, staging = directory.exists(), directory / STAGING
     lineage = [directory.resolve(), *directory.resolve().parents]
@@ -105,7 +116,7 @@ def restore(
     OsDisk(directory)  # creates it durably, for its owner only
     staging.mkdir(0o700)  # fails if another restore has begun
     try:
-        restored = _build(backup, target, OsDisk(staging), wal_settings, progress, wall_ns)
+        restored = build(backup, target, OsDisk(staging), wal_settings, progress, finish, wall_ns)
         if os.name == "posix" and os.geteuid() == 0 != owner.st_uid:
             _give_to(owner, staging, created)
     except BaseException:
@@ -114,11 +125,32 @@ def restore(
             with suppress(OSError):
                 directory.rmdir()
         raise
-    for name in _MOVE_ORDER:
-        (staging / name).rename(directory / name)
-        sync_directory(directory)
-    shutil.rmtree(staging)
+    move_up(staging)
     return restored
+
+
+def move_up(staging: Path) -> None:
+    """Move a complete directory from `staging` into its parent. After a crash, this can be repeated."""
+    for name in _MOVE_ORDER:
+        if (staging / name).exists():
+            (staging / name).rename(staging.parent / name)
+            sync_directory(staging.parent)
+    shutil.rmtree(staging)
+
+
+def is_half_moved(staging: Path) -> bool:
+    """Return whether `move_up` was interrupted between its first move and its last."""
+    first, *_, last = _MOVE_ORDER
+    has_begun = (staging.parent / first).exists() and not (staging / first).exists()
+    return has_begun and (staging / last).exists() and not (staging.parent / last).exists()
+
+
+def _check_clock(source: Source, now_ns: int) -> None:
+    if now_ns // 1_000_000 < source.created_ms - CLOCK_TOLERANCE_MS:
+        raise BackupError(
+            f"the backup was taken at {source.created:%Y-%m-%d %H:%M:%S} UTC, which is in the future by this "
+            "machine's clock. Fencing tokens are derived from that clock, so correct it first"
+        )
 
 
 def _give_to(owner: os.stat_result, staging: Path, created: list[Path]) -> None:
@@ -138,32 +170,35 @@ def _check_empty(directory: Path) -> None:
         raise BackupError(f"{directory} is not empty: it holds {min(found)}. Move it away, or choose another directory")
 
 
-def _build(
-    backup: Backup,
+def build(
+    backup: Restorable,
     target: Target,
     disk: OsDisk,
     wal_settings: WalSettings,
     progress: Progress,
-    wall_ns: Callable[[], int],
+    finish: Finish | None,
+    wall_ns: Callable[[], int] = time.time_ns,
 ) -> Restored:
-    """Create the state, the log and the identity in the empty directory `disk`."""
-    source = backup.manifest.source
+    """Create the state, the log and the identity in the empty directory `disk`. Raises like `restore`."""
     member = Member(target.name, random_incarnation(), target.peer_address)
     configuration = Configuration((member,), (member.id,))
     with closing(StateDirectory(disk, _LoadingEngine(disk.root), snapshot_meta_of)) as state:
-        for rows in backup.rows(progress):
-            state.store.write(dict(rows))
-        now_us = wall_ns() // 1_000
+        backup.load(state.store, progress)
+        source, now_us = backup.source, wall_ns() // 1_000
+        _check_clock(source, now_us * 1_000)
         position = begin_restored_state(
             state.store, now_us, encode_configuration(configuration), new_cluster=target.new_cluster
         )
         KvMachine(state.store)  # fails now if the node could not load the state
         state.flush()
-    with closing(Wal.open(disk, wal_settings)) as wal:
-        begin = SnapshotMeta(position.index, position.term, configuration)
-        wal.write([LogWrite(0, HardState(position.term), begin, (), position.index)])
-    identity = create_identity(disk, _identity(source, target, member, now_us // 1_000_000))
-    store_mark(disk, RESTORED_PATH, identity.cluster_id, source.first_cluster_id)
+        with closing(Wal.open(disk, wal_settings)) as wal:
+            begin = SnapshotMeta(position.index, position.term, configuration)
+            wal.write([LogWrite(0, HardState(position.term), begin, (), position.index)])
+        identity = create_identity(disk, _identity(source, target, member, now_us // 1_000_000))
+        store_mark(disk, RESTORED_PATH, identity.cluster_id, source.first_cluster_id)
+        if finish is not None:
+            restored = describe_state(identity, state.store, now_us // 1_000, state.store.estimated_rows())
+            finish(disk, replace(restored, clock_ms=position.clock_ms), state.store)
     return Restored(member.id, identity.cluster_name, identity.cluster_id.hex(), identity.epoch, position.index, source)
 
 

@@ -97,6 +97,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
         admitted: false if its own configuration records an earlier data directory under its name.
         embedded: it runs inside a program.
         state_bytes: the approximate size of its state's files, or 0 if unknown.
+        backed_up: the last entry that its continuous backup is known to reach; None if it makes none.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=256)]
@@ -125,6 +126,7 @@ class Health(Struct, frozen=True, array_like=True, tag=37):
     admitted: bool = True
     embedded: bool = False
     state_bytes: Natural = 0
+    backed_up: Natural | None = None
 
 
 class Quarantine(Struct, frozen=True, array_like=True, tag=38):

@@ -71,6 +71,24 @@ class Listener(Struct, frozen=True):
     encrypted: bool = False
 
 
+class BackupLogReport(Struct, frozen=True):
+    """How much of a node's state the continuous backup lacks.
+
+    Attributes:
+        interval_ms: The setting `backup_log_ms`.
+        index: The last entry that a restore is known to reach. A follower learns it from the leader.
+        lag_ms: How long ago the node applied the entry after `index`; 0 if there is none.
+        failures: The uploads that have failed on this node.
+        problem: Why the log does not advance, or why a restore would not take it. Empty if the node knows no reason.
+    """
+
+    interval_ms: int
+    index: int = 0
+    lag_ms: int = 0
+    failures: int = 0
+    problem: str = ""
+
+
 class HistoryReport(Struct, frozen=True):
     """How far back a node can rebuild the state.
 
@@ -108,6 +126,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         certificate_expires_at: When its TLS certificate expires, in Unix seconds; `ca_expires_at` is for its CAs.
         backup_interval_ms: The interval of scheduled backups, or None if it makes none.
         last_backup_ms: The Unix time of the newest backup that it knows of; 0 until it has led.
+        backup_log: The state of the continuous backup, or None without `backup_log_ms`.
         settings: Its numeric limits and thresholds, by name.
         cluster_id: The id of its cluster and epoch. Empty before release 0.4.0.
         founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
@@ -147,6 +166,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     restore_unconfirmed: list[str] = []
     restore_refusals: dict[str, str] = {}
     emulate_redis: str = "off"
+    backup_log: BackupLogReport | None = None
     missing_files: list[str] = []
     files_lost: str = ""
     readdressed_peers: dict[str, str] = {}

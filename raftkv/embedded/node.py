@@ -62,7 +62,7 @@ _ARGUMENT_TYPES: Final[tuple[tuple[str, Any, str], ...]] = (
     ("client admin sentinel advertise_client advertise_peer join", str | None, "a 'host:port' string, or None"),
     ("cluster", Mapping | str | None, "a dict of names and addresses, or a string such as 'n1=host:port,n2=host:port'"),
     (
-        "standby insecure restored shared tls_auth_clients tls_optional followers_as_masters",
+        "standby insecure restored shared tls_auth_clients tls_optional followers_as_masters restore_if_empty",
         int | None,
         "True or False",
     ),
@@ -141,6 +141,8 @@ class Node(EmbeddedNode):
         tls_optional: Also allow connections without TLS, while a running cluster switches to TLS.
         backup_to: The directory or fsspec URL to which the leader writes scheduled backups. Set it on every node.
         backup_key: The passphrase that encrypts them, at least 16 bytes of UTF-8 text.
+        restore_if_empty: In a cluster of one node, fill an empty `data_dir` from `backup_to` before starting. With
+            ``backup_log_ms=1000``, a lost disk then costs about a second of writes. Never run two such nodes at once.
         timeout: Seconds that `start` waits for the cluster to serve. That needs a majority of the members, or all of
             them for a new cluster.
         initial_cluster_state: "existing" once the cluster has been founded. A node without data then joins the others
@@ -202,6 +204,7 @@ class Node(EmbeddedNode):
         notify_keyspace_events: str | None = None,
         followers_as_masters: bool = False,
         emulate_redis: str = "off",
+        restore_if_empty: bool = False,
         **numbers: int,
     ) -> None:
         if data_dir is ...:
@@ -375,6 +378,7 @@ class Node(EmbeddedNode):
                 `cluster` or `join`, an address is in use, or gevent or eventlet has patched threading.
             DirectoryInUse: Another node still has the directory after 10 seconds, or within `timeout`.
             Corrupt, StorageError: The data directory is unusable.
+            BackupError: `restore_if_empty` cannot use `backup_to`. The directory stays empty.
             Unavailable: The cluster did not serve in time. The message names the cause. The node has been stopped again.
         """
         from raftkv.storage.state.binding import require_rocksdb
@@ -553,6 +557,7 @@ def _settings_from(given: SimpleNamespace, limits: Limits, tuning: Tuning) -> No
         tls_optional=bool(given.tls_optional),
         backup_to=None if given.backup_to is None else _backup_location(os.fspath(given.backup_to)),
         backup_key=None if given.backup_key is None else given.backup_key.strip(),  # as when it is read from a file
+        restore_if_empty=bool(given.restore_if_empty),
         limits=limits,
         tuning=tuning,
         joins_caller=given.self._JOINS_CALLER,

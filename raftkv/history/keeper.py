@@ -99,6 +99,8 @@ class Keeper:
         self._purge_waited_ms = self._purged_index = 0
         self._purge_problem = ""
         self._queries: dict[bytes, _Running] = {}
+        self.on_applied: Callable[[Entry], None] | None = None
+        """Called after the keeper has taken an entry."""
 
     def start(self) -> None:
         """Begin to keep the history, or if that is turned off, delete what an earlier run kept."""
@@ -133,6 +135,8 @@ class Keeper:
         self._record_bytes += len(entry.payload)
         if self._record_bytes > _UPDATE_BYTES or len(self._records) >= self._context.update_entries:
             self._update()
+        if self.on_applied is not None:
+            self.on_applied(entry)
 
     def _now_ms(self) -> int:
         machine = self._replica.machine
@@ -234,13 +238,17 @@ class Keeper:
         present = Present(
             view, self._context.describe(view), self._now_ms(), offset_ms, database, replica.space.quota_bytes
         )
-        query = Query(request, present, lambda: self._spans(index), self._archive.path / f"work-{name}", replica.events)
+        query = Query(request, present, lambda: self.spans(index), self._archive.path / f"work-{name}", replica.events)
         self._queries[name.encode()] = _Running(query, replica.machine, is_abandoned)
         query.thread.start()
         return name.encode()
 
-    def _spans(self, index: int) -> list[Span]:
-        """Return the spans, which must reach `index`. It blocks."""
+    def flush(self) -> None:
+        """Have the next call of `spans` include all that is applied."""
+        self._queue_update()
+
+    def spans(self, index: int) -> list[Span]:
+        """Return the spans, which must reach `index`. It blocks, and runs in any thread."""
         if not (spans := self._drain()):
             cause = ", because its disk is nearly full" if self._archive.limited_by == "disk" else ""
             raise InvalidRequest(f"this node has no history at present{cause}")

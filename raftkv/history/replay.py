@@ -198,10 +198,7 @@ class Replayer:
             for record in span.records():
                 if record.index > place.index:
                     break
-                if record.index > whole:
-                    machine.make_observer = lambda: _Stopper(place.commands)
-                    record = msgspec.structs.replace(record, digest=b"")
-                _apply(machine, record)
+                apply_up_to(machine, record, place)
                 self._progress(record.index - span.index, place.index - span.index)
             yield Past(store, place, max(clock_ms, machine.clock_ms))
 
@@ -340,6 +337,14 @@ class Replayer:
                 yield store
         finally:
             shutil.rmtree(self._work, ignore_errors=True)
+
+
+def apply_up_to(machine: KvMachine, record: Record, place: Place) -> None:
+    """Apply `record`, or its first commands if `place` is inside it. Raises `Corrupt` if the digest is wrong."""
+    if record.index == place.index and place.commands is not None:
+        machine.make_observer = lambda: _Stopper(place.commands)
+        record = msgspec.structs.replace(record, digest=b"")
+    _apply(machine, record)
 
 
 def _apply(machine: KvMachine, record: Record) -> None:

@@ -14,6 +14,8 @@ import os
 import re
 import shutil
 import struct
+from array import array
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
@@ -75,7 +77,8 @@ class Span:
     """The span in the directory `path`. Raises `Corrupt` if that is none.
 
     Attributes:
-        index, clock_ms: those of the checkpoint. `last`, `last_ms` and `digest` are those of the newest entry.
+        index, clock_ms, checkpoint_digest: those of the checkpoint.
+        last, last_ms, digest: those of the newest entry.
         first_ms: the clock at the first entry that has one, or 0.
         tables: the sizes of the checkpoint's tables and blob files, by inode.
         copied_bytes: the size of its other files, such as the MANIFEST.
@@ -87,8 +90,10 @@ class Span:
         self.path = path
         self.index = self.last = int(name[1])
         self.clock_ms = self.last_ms = int(name[2])
-        self.digest = bytes.fromhex(name[3])
+        self.digest = self.checkpoint_digest = bytes.fromhex(name[3])
         self.first_ms = self.log_bytes = 0
+        self._chunk_lasts, self._chunk_offsets = array("Q"), array("Q", [0])
+        """The last entry and the offset of each chunk. They only grow, so copies of the span can share them."""
         tables = tables_in(path / STATE) if self.index else {}
         self.tables = {inode: entry.stat().st_size for inode, entry in tables.items()}
         files = (path / STATE).iterdir() if self.index else ()
@@ -123,15 +128,17 @@ class Span:
         self.last, self.last_ms, self.digest = header.last, header.last_ms, header.digest
         self.first_ms = self.first_ms or header.first_ms
         self.log_bytes += _HEADER.size + header.size
+        self._chunk_offsets.append(self.log_bytes)
+        self._chunk_lasts.append(header.last)
 
     def sync(self) -> None:
         """Make the log durable."""
         with (self.path / "log").open("ab") as file:
             sync_file(file.fileno())
 
-    def records(self) -> Iterator[Record]:
-        """Yield the records. Raise `Corrupt` at a damaged one."""
-        offset, size = 0, self.log_bytes
+    def records(self, first: int = 0) -> Iterator[Record]:
+        """Yield the records, from the chunk with the entry `first` on. Raise `Corrupt` at a damaged one."""
+        offset, size = self._chunk_offsets[bisect_left(self._chunk_lasts, first)], self.log_bytes
         with (self.path / "log").open("rb") as file:
             while offset < size:
                 header = _header_at(file, offset, size)

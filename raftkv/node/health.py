@@ -6,6 +6,7 @@ be in a different state. The replica decides when reports are sent.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec import structs
@@ -37,6 +38,8 @@ class HealthReports:
         self._runtime = runtime
         self._received: dict[NodeId, tuple[Health, int]] = {}
         self._sent: dict[NodeId, tuple[Health, int]] = {}
+        self.backed_up: Callable[[], int | None] = lambda: None
+        """Returns `Health.backed_up`."""
 
     def own_report(self, digests: tuple[Pair, ...]) -> Health:
         """Return this node's report, with the given state digests."""
@@ -62,6 +65,7 @@ class HealthReports:
             room_bytes=limit.room_bytes if limit is not None and replica.space.is_writable() else None,
             admitted=raft.view.knows(raft.node, raft.incarnation),
             state_bytes=replica.space.store_bytes,
+            backed_up=self.backed_up(),
             embedded=config.member.embedded,
             clocks=self._clock.report(runtime.monotonic_ms()),
         )

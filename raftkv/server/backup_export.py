@@ -12,14 +12,15 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from contextlib import closing
 from typing import Final
 
-from raftkv import __version__
-from raftkv.backup.manifest import Source, group_map_of
+from msgspec.structs import replace
+
+from raftkv.backup.manifest import Source, describe_state
 from raftkv.backup.pages import read_page
 from raftkv.codec.origin import Origin, origin_of
 from raftkv.errors import Busy, InvalidRequest, StorageError, Unavailable
-from raftkv.kv.state_machine import read_position
 from raftkv.kv.store import Rows
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration
@@ -90,25 +91,16 @@ class Exports:
 
     def describe(self, rows: Rows) -> Source:
         """Return the source of a backup of `rows`, a view of the current state."""
-        position, identity, store = read_position(rows), self._identity, self._state.store
+        source = describe_state(self._identity, rows, self._wall_ms(), self._state.store.estimated_rows())
         origin = self.origin()
-        return Source(
-            cluster_name=identity.cluster_name,
-            cluster_id=identity.cluster_id.hex(),
-            first_cluster_id=identity.first_cluster_id.hex(),
-            epoch=identity.epoch,
-            node=identity.node,
-            release=__version__,
-            created_ms=self._wall_ms(),
-            index=position.index,
-            term=position.term,
-            machine_version=position.version,
-            digest=position.digest.hex(),
-            estimated_rows=store.estimated_rows(),
-            founding=origin.founding.hex(),
-            incarnations=origin.incarnations,
-            shards=group_map_of(rows),
-        )
+        return replace(source, founding=origin.founding.hex(), incarnations=origin.incarnations)
+
+    def describe_present(self) -> Source:
+        """Return the source of a backup of the current state. Raises `Unavailable` if that is not usable."""
+        if not self._replica.ready_to_serve:
+            raise Unavailable("this node is rebuilding its state")
+        with closing(self._state.store.view()) as view:
+            return self.describe(view)
 
     def origin(self) -> Origin:
         """Return the origin of the current state."""

@@ -18,9 +18,12 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
+
+from msgspec.structs import replace
 
 from raftkv.backup.child import ChildBackupSet, Destination
+from raftkv.backup.manifest import Source
 from raftkv.backup.redaction import redacted_after_login
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Refused, Unavailable
@@ -41,6 +44,25 @@ CLOCK_TOLERANCE_MS: Final = 60_000
 """A backup that is dated further in the future than this does not postpone the next one."""
 
 _Result = TypeVar("_Result")
+
+
+class Upkeep(Protocol):
+    """What a continuous backup or an automatic restore adds to the schedule, in its thread."""
+
+    def is_due(self) -> bool:
+        """Return whether the leader should call `needs_backup` although no backup is due."""
+
+    def needs_backup(self) -> bool:
+        """Return whether a full backup must be made at once. It is called before each backup, and may block."""
+
+    def backup_made(self, source: Source) -> None:
+        """Note a verified backup."""
+
+    def prune(self) -> list[str]:
+        """Delete what the last backup has made unnecessary. Return the names of the full backups among that."""
+
+    def close(self) -> None:
+        """Release its thread."""
 
 
 class BackupSchedule:
@@ -67,21 +89,23 @@ class BackupSchedule:
         *,
         dedicated: bool = False,
     ) -> None:
-        self._dedicated = dedicated
         self._child: ChildBackupSet | None = None
         self._settings = settings
         self._where = settings.backup_to or ""
+        self.uses_child = dedicated and "://" in self._where
         self._identity = identity
         self._replica = replica
         self._exports = exports
         self._runtime = runtime
         self._wall_ms = wall_ms
         self._stop = threading.Event()
+        self._wake = threading.Event()
         self._thread = threading.Thread(target=self._run, name="raftkv-backup", daemon=True)
         self.interval_ms = settings.tuning.backup_every_ms
         self.last_success_ms = 0
         """When the newest backup that this node knows of was taken, in Unix milliseconds; 0 until it has led."""
         self.failures = 0
+        self.upkeep: Upkeep | None = None
 
     def start(self) -> None:
         """Start the thread."""
@@ -90,25 +114,45 @@ class BackupSchedule:
     def stop(self) -> None:
         """Abort a running backup, and briefly wait until its files are deleted. Blocks."""
         self._stop.set()
+        self._wake.set()
         if self._thread.is_alive():
             self._thread.join(STOP_S)
         if (child := self._child) is not None:
             child.kill()
+        if self.upkeep is not None:
+            self.upkeep.close()
+
+    def wake(self) -> None:
+        """Look for work now, instead of at the next poll. Thread-safe."""
+        self._wake.set()
+
+    def is_stopping(self) -> bool:
+        """Return whether the node has halted. Thread-safe."""
+        return self._stop.is_set() or self._runtime.halted
+
+    def _pause(self) -> bool:
+        """Wait for the next poll. Return False if the schedule has stopped."""
+        self._wake.wait(0 if self._stop.is_set() else POLL_S)
+        self._wake.clear()
+        return not self._stop.is_set()
 
     def _run(self) -> None:
         next_s, slots = 0.0, None
-        while not self._stop.wait(POLL_S):
+        while self._pause():
             try:
                 if (shards := self._replica.machine.shards) is not None:
                     if not shards.slots:  # a new group that has not opened
                         continue
                     if shards.splits and shards.slots != slots:
                         next_s, slots = 0.0, shards.slots
-                if time.monotonic() >= next_s and self._on_loop(self._leads):
-                    with self._open_backups() as backups:
-                        next_s = self._back_up_if_due(backups, slots)
+                is_due, upkeep = time.monotonic() >= next_s, self.upkeep
+                if (is_due or (upkeep is not None and upkeep.is_due())) and self.on_loop(self._leads):
+                    is_needed = upkeep is not None and upkeep.needs_backup()
+                    if is_due or is_needed:
+                        with self._open_backups() as backups:
+                            next_s = self._back_up(backups) if is_needed else self._back_up_if_due(backups, slots)
             except Exception as error:
-                if self._stop.is_set() or self._runtime.halted:
+                if self.is_stopping():
                     return
                 self.failures += 1
                 retry_ms = min(RETRY_MS, self.interval_ms)
@@ -123,9 +167,9 @@ class BackupSchedule:
 
     @contextmanager
     def _open_backups(self) -> Iterator[BackupSet | ChildBackupSet]:
-        identity, origin = self._identity, self._on_loop(self._exports.origin)
+        identity, origin = self._identity, self.on_loop(self._exports.origin)
         destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin)
-        if self._dedicated and "://" in self._where:
+        if self.uses_child:
             with closing(ChildBackupSet(destination)) as self._child:
                 for warning in self._child.warnings():
                     self._warn_unverified(warning)
@@ -150,13 +194,24 @@ class BackupSchedule:
         started_s, age_ms = time.monotonic(), self._wall_ms() - self.last_success_ms
         if -CLOCK_TOLERANCE_MS <= age_ms < self.interval_ms and (slots is None or backups.newest_has_slots(slots)):
             return started_s + (self.interval_ms - age_ms) / 1000
-        source = self._on_loop(partial(self._exports.begin, self, self._stop.is_set))
-        pages = iter(lambda: self._on_loop(partial(self._exports.next_page, self)), None)
+        return self._back_up(backups)
+
+    def _begin_export(self) -> Source:
+        source = self._exports.begin(self, self._stop.is_set)
+        return source if self.upkeep is None else replace(source, clock_ms=self._replica.machine.clock_ms)
+
+    def _back_up(self, backups: BackupSet | ChildBackupSet) -> float:
+        """Make a backup, and delete the old ones. Return the monotonic time when the next is due."""
+        started_s = time.monotonic()
+        source = self.on_loop(self._begin_export)
+        pages = iter(lambda: self.on_loop(partial(self._exports.next_page, self)), None)
         try:
             manifest = backups.add(source, pages, self._settings.backup_key, self._after_page)
         finally:
             self._runtime.call_from_thread(self._exports.end, self)
         self.last_success_ms = source.created_ms
+        if self.upkeep is not None:
+            self.upkeep.backup_made(source)
         events = self._replica.events
         events.info(
             "backup_created",
@@ -176,6 +231,11 @@ class BackupSchedule:
                 events.warning("backups_kept", count=len(unrelated), newest=unrelated[0], reason=reason)
             if unreadable := backups.unreadable():
                 events.warning("backup_not_deleted", count=len(unreadable), reason=unreadable[0])
+            if self.upkeep is not None:
+                if isinstance(backups, ChildBackupSet):
+                    backups.close()  # the upkeep's child needs the memory
+                for name in self.upkeep.prune():
+                    events.info("backup_deleted", location=self._shown(name))
         except BackupError as error:
             events.warning("backup_not_deleted", reason=str(error))
         return started_s + self.interval_ms / 1000
@@ -183,7 +243,7 @@ class BackupSchedule:
     def _after_page(self, rows: int, total: int) -> None:
         time.sleep(0)  # release the GIL now, rather than after the switch interval
 
-    def _on_loop(self, call: Callable[[], _Result]) -> _Result:
+    def on_loop(self, call: Callable[[], _Result]) -> _Result:
         """Return the result of `call`, made on the event loop. Only a refusal is raised here; a failure of the store
         stops the node, as in any other read."""
         future: Future[_Result] = Future()
@@ -195,7 +255,7 @@ class BackupSchedule:
                 future.set_exception(error)
 
         self._runtime.call_from_thread(run)
-        while not (self._stop.is_set() or self._runtime.halted):
+        while not self.is_stopping():
             with suppress(TimeoutError):
                 return future.result(POLL_S / 5)
         raise Unavailable("the node is stopping")

@@ -30,7 +30,7 @@ from raftkv.server.reload import watching_tls
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at, resolve_own
-from raftkv.server.startup.data_directory import DataDirectory
+from raftkv.server.startup.data_directory import RESTORING, DataDirectory
 from raftkv.server.startup.founding import listen_seconds
 from raftkv.server.startup.moving import record_move
 from raftkv.server.starvation import StarvationMonitor
@@ -190,6 +190,11 @@ class Server:
     def has_directory(self) -> bool:
         """Whether the node has locked its data directory."""
         return self._directory is not None and self._directory.is_locked
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether the node is restoring a backup into its empty directory."""
+        return self._directory is not None and self._directory.activity == RESTORING
 
     @property
     def old_copy_alarm(self) -> str:
@@ -421,6 +426,8 @@ class Server:
             await self._io.group_links.close()
             await self._io.network.close()
             self._io.topology.close()
+            if self._io.backup_log is not None and not self._runtime.halted:
+                await self._io.backup_log.finish()
         await self._admin.close()
         self._runtime.halt()
         if self._reader is not None:
@@ -452,6 +459,8 @@ class Server:
             self._runtime.join_workers()
             return
         if self._io is not None:
+            if self._io.backup_log is not None:
+                self._io.backup_log.join()
             if self._node is not None:
                 self._io.history.close(failed=self.failure is not None)
             if self._io.backups is not None:

@@ -281,6 +281,9 @@ class Tuning:
             MACHINE_VERSION,
         ),
     ] = MACHINE_VERSION
+    backup_log_ms: Annotated[
+        int | None, UserSetting("Back up continuously: the leader uploads new writes at this interval.", 10, 3_600_000)
+    ] = None
 
     def __post_init__(self) -> None:
         _check_positive(self, may_be_zero="history_ms")
@@ -431,6 +434,9 @@ class NodeSettings:
     backup_key: Annotated[bytes | None, UserSetting("A file with the passphrase that encrypts scheduled backups.")] = (
         field(default=None, repr=False)
     )
+    restore_if_empty: Annotated[
+        bool, UserSetting("In a cluster of one node, fill an empty data directory from the newest backup.")
+    ] = False
     notify_keyspace_events: Annotated[
         str | None,
         UserSetting("The keyspace notifications to publish, such as KEA, unless CONFIG SET has chosen others."),
@@ -535,8 +541,21 @@ class NodeSettings:
             )
 
     def _backup_problems(self, called: Callable[[str], str]) -> Iterator[str]:
-        """Yield the reason why the backup destination or key cannot be used."""
+        """Yield the reason why the backup destination or key cannot be used, and what the settings that need them lack."""
+        if self.tuning.backup_log_ms and not self.tuning.history_ms:
+            yield f"{called('backup_log_ms')} uploads from the history, which {called('history_ms')} turns off"
+        if self.restore_if_empty and (self.join is not None or len(self.cluster or ()) > 1):
+            yield (
+                f"{called('restore_if_empty')} is only for a cluster of one node, because several could each restore by "
+                'themselves; to restore a larger cluster, follow "Restore" in docs/operations/backup.md'
+            )
         if self.backup_to is None:
+            for name, value in (
+                ("backup_log_ms", self.tuning.backup_log_ms),
+                ("restore_if_empty", self.restore_if_empty),
+            ):
+                if value:
+                    yield f"{called(name)} needs {flag('backup_to')}, the location of the backups"
             return
         from raftkv.backup.encryption import check_passphrase
         from raftkv.backup.location import check_location

@@ -19,7 +19,7 @@ from msgspec import structs
 from raftkv import __version__
 from raftkv.codec.handshake import other_founding
 from raftkv.codec.peer_messages import Health
-from raftkv.codec.status import AutopilotStatus, ClusterStatus, NodeStatus
+from raftkv.codec.status import AutopilotStatus, BackupLogReport, ClusterStatus, NodeStatus
 from raftkv.history.keeper import Keeper
 from raftkv.kv.log_clock import TOLERANCE_MS
 from raftkv.node.assembly import NodeAssembly
@@ -74,6 +74,7 @@ class StatusReporter:
         self._clients = clients
         self._log = log
         self.backups: BackupSchedule | None = None
+        self.backup_log: Callable[[], BackupLogReport | None] = lambda: None
         self.history: Keeper | None = None
         self.next_start: NextStart | None = None
         self.restore: RestoreGuard | None = None
@@ -128,6 +129,7 @@ class StatusReporter:
         report = structs.replace(
             report,
             history=None if self.history is None else self.history.report(),
+            backup_log=self.backup_log(),
             cluster_id=self._identity.cluster_id.hex(),
             founding_id=replica.machine.founding.hex(),
             start_problems=self._start_problems(),

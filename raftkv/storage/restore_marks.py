@@ -13,6 +13,10 @@ RESTORED_PATH: Final = "restored"
 """Exists until the restored node has a second member. Its text is the first cluster id of the backup's cluster."""
 REFUSED_PATH: Final = "restore_refused"
 """Keeps the node from starting. Its text says which other cluster the node has found."""
+DESCENT_PATH: Final = "descent"
+"""Not a mark, but the header of the restored cluster's continuous backup; see `raftkv.continuous.header`."""
+AUTOMATIC_STAGING: Final = "restoring-"
+"""The beginning of the name of the subdirectory in which `restore_if_empty` works."""
 _MAX_BYTES: Final = 1 << 16
 
 

@@ -140,6 +140,18 @@ def _backups(io: NodeIo) -> Iterator[Metric]:
     )
     yield gauge("raftkv_backup_interval_seconds", "The interval between scheduled backups", backups.interval_ms / 1000)
     yield counter("raftkv_backup_failures_total", "Scheduled backups that failed on this node", backups.failures)
+    if (log := io.reporter.backup_log()) is None:
+        return
+    yield gauge(
+        "raftkv_backup_log_lag_seconds",
+        "The age of the oldest applied write that the continuous backup lacks; 0 if it lacks none",
+        log.lag_ms / 1000,
+    )
+    yield gauge("raftkv_backup_log_interval_seconds", "The interval of the continuous backup", log.interval_ms / 1000)
+    yield gauge(
+        "raftkv_backup_log_problem", "1 while the continuous backup has a known problem", int(bool(log.problem))
+    )
+    yield counter("raftkv_backup_log_failures_total", "Uploads of new writes that failed on this node", log.failures)
 
 
 def member_lags(status: ClusterStatus, replica: Replica) -> dict[NodeId, int]:

@@ -10,5 +10,6 @@
 - `existing_cluster`: finds the cluster that an empty node must join instead of founding it.
 - `referral`: sends an empty node of a sharded cluster to its own group.
 - `moving`: takes a standby to another group.
+- `empty_directory`: restores the newest backup, with `restore_if_empty`.
 - `restore_guard`: keeps a restored node from serving beside another cluster.
 """

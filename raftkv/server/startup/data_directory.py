@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from raftkv.codec.handshake import Hello
 from raftkv.codec.origin import UNKNOWN_ORIGIN
-from raftkv.errors import Corrupt, DirectoryInUse, InvalidSettings, LogCorrupt, StorageError
+from raftkv.errors import BackupError, Corrupt, DirectoryInUse, InvalidSettings, LogCorrupt, StorageError
 from raftkv.events import EventLogger
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.types import HardState, Stored
@@ -51,7 +51,8 @@ from raftkv.server.startup.restore_guard import check_not_refused
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import DirectoryLock, OsDisk
 from raftkv.storage.ephemeral_disk import EphemeralDisk
-from raftkv.storage.identity import Identity, create_identity, load_identity
+from raftkv.storage.identity import Identity, create_identity, identity_exists, load_identity
+from raftkv.storage.restore_marks import AUTOMATIC_STAGING
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine, StoreSettings
 from raftkv.storage.state.write_back import WriteBackEngine
@@ -61,6 +62,7 @@ from raftkv.text.files import tilde_warning
 
 WAL_SETTINGS: Final = WalSettings(segment_bytes=32 << 20)
 
+RESTORING: Final = "the node is restoring the newest backup"
 _OPENING: Final = "the node is opening its data directory"
 _LOCK_POLL_SECONDS: Final = 0.05
 
@@ -94,6 +96,7 @@ class DataDirectory:
         self._events = events
         self._lock: DirectoryLock | None = None
         self._was_referred = False
+        self._leaves_empty = False
         self._wal: Wal | None = None
         if settings.data_dir is not None:
             check_ownership(settings.data_dir)
@@ -130,6 +133,12 @@ class DataDirectory:
         disk.check(LOCK_PATH)
         finish_leaving(disk)
         self._settings = await avoid_other_cluster(self._settings, disk, self._stop, events)
+        if self._settings.restore_if_empty:
+            await self._restore_if_empty()
+            if self._stop.is_set():
+                return None
+        elif self._has_unfinished_restore() and not identity_exists(disk):
+            raise InvalidSettings(f"a restore into {disk.root} was interrupted; give --restore-if-empty, or empty it")
         try:
             wal = self._wal = open_log(disk, WAL_SETTINGS, events)
         except LogCorrupt as corruption:
@@ -172,6 +181,29 @@ class DataDirectory:
                 if self._stop.is_set():
                     return False
         return True
+
+    async def _restore_if_empty(self) -> None:
+        """Restore the newest backup into an empty directory, unless a running cluster counts this node as a member."""
+        from raftkv.server.startup.empty_directory import AutomaticRestore
+
+        restore = AutomaticRestore(self._settings, self.disk, WAL_SETTINGS, self._stop, self._events)
+        if self.contact is not None or self.disk.exists(JOINING_PATH) or not restore.prepare():
+            return
+        try:
+            await self._check_ports()
+            self.activity = RESTORING
+            if (replay := await restore.find()) is not None:
+                self.contact = await find_existing_cluster(self._settings, self._stop, self._events)
+                if self.contact is None:
+                    await restore.restore(replay)
+        except BackupError as error:
+            self._leaves_empty = True
+            raise BackupError(f"the data directory is empty, and restore_if_empty cannot fill it: {error}") from error
+        self._leaves_empty = self._stop.is_set()
+        self.activity = _OPENING
+
+    def _has_unfinished_restore(self) -> bool:
+        return any(name.startswith(AUTOMATIC_STAGING) for name in self.disk.list(""))
 
     async def _establish_identity(self, wal: Wal) -> Identity | None:
         """Load the identity, or create one for an empty directory. Return None if `stop` was set first."""
@@ -328,6 +360,10 @@ class DataDirectory:
         After a failure the state stays open and RocksDB may still write, so the lock is kept until the process ends.
         """
         if self._lock is not None and not (failed and self.state is not None):
+            if self._leaves_empty:
+                with contextlib.suppress(StorageError):  # `raftkv backup restore` accepts only an empty directory
+                    if not self._has_unfinished_restore():
+                        self.disk.unlink(LOCK_PATH)
             self._lock.release()
         if isinstance(self.disk, EphemeralDisk):
             self.disk.destroy()

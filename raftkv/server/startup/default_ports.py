@@ -20,6 +20,7 @@ from raftkv.server.startup.founding import listen_for_cluster, listen_seconds
 from raftkv.storage.disk import Disk
 from raftkv.storage.founder_record import load_founder_record
 from raftkv.storage.identity import identity_exists
+from raftkv.storage.restore_marks import RESTORED_PATH
 
 
 async def avoid_other_cluster(
@@ -50,6 +51,8 @@ def on_free_ports(settings: NodeSettings, events: EventLogger) -> NodeSettings:
 
 
 def _was_always_alone(settings: NodeSettings, disk: Disk) -> bool:
+    if settings.restore_if_empty and disk.exists(RESTORED_PATH):  # the mark goes when a second member arrives
+        return True
     record = load_founder_record(disk)
     return not identity_exists(disk) if record is None else record.members == (settings.name,)
 

@@ -1,0 +1,113 @@
+"""What `raftkv backup verify` and `restore` do with the location of a continuous backup."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC
+from typing import Final
+
+from raftkv.admin.sharding.copies import missing_group
+from raftkv.backup.location import Location
+from raftkv.backup.retention import name_of
+from raftkv.continuous.catalog import Catalog, has_logs
+from raftkv.continuous.replay import Replay, absolute
+from raftkv.errors import BackupError
+from raftkv.history.moments import shown
+from raftkv.history.protocol import Moment, Place, Time
+from raftkv_cli.hints import shell_word
+from raftkv_cli.output import print_json, print_line
+from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
+
+_GROUPS_DIFFER: Final = "Each group has its own log, so the groups may reach slightly different moments."
+
+
+def catalog_of(location: Location, passphrase: bytes | None, at: Moment | None, log: str | None) -> Catalog | None:
+    """Return what `location` holds, or None unless it has a continuous backup. Raises `BackupError`."""
+    if at is None and log is None:
+        is_continuous = False
+        with suppress(BackupError):  # reading it as one backup reports the problem
+            is_continuous = has_logs(location)
+        return Catalog(location, passphrase) if is_continuous else None
+    if has_logs(location):
+        return Catalog(location, passphrase)
+    raise BackupError(
+        f"{location} has no continuous backup; --at and --log need the location in backup_to of nodes with backup_log_ms"
+    )
+
+
+def verify(catalog: Catalog, at: Moment | None, log: str | None, warn: Callable[[str], None], *, as_json: bool) -> None:
+    """Replay the chosen log, or that of each group, and print the moments that were reached."""
+    logs = catalog.choose(log)
+    at = at if len(logs) == 1 else _for_all_groups(at)
+    replays = [Replay(catalog, one, at, warn) for one in logs]
+    for replay in replays:
+        with interrupt_on_sigterm(), progress_bar("verifying") as progress:
+            replay.verify(progress)
+    maps = [replay.source.shards for replay in replays if replay.source.shards]
+    if maps and log is None and (missing := missing_group(maps)):
+        raise BackupError(
+            f"{catalog.location} lacks group {missing}; to verify a single group, give --log {logs[0].name}"
+        )
+    if as_json:
+        documents = [_document(replay) for replay in replays]
+        whole = {"location": str(catalog.location), "encrypted": documents[0]["encrypted"], "groups": documents}
+        print_json(documents[0] if len(documents) == 1 else whole)
+        return
+    print_line(f"verified {catalog.location}")
+    for replay in replays:
+        print_line(f"It holds {described(replay)}.")
+    if len(replays) > 1:
+        print_line(_GROUPS_DIFFER)
+
+
+def replay_to_restore(
+    catalog: Catalog, at: Moment | None, log: str | None, warn: Callable[[str], None], options: str
+) -> Replay:
+    """Return the chosen state. For a sharded cluster, raise `BackupError` with a command for each group."""
+    logs = catalog.choose(log)
+    if len(logs) == 1:
+        replay = Replay(catalog, logs[0], at, warn)
+        if replay.source.shards is not None:
+            warn(_GROUPS_DIFFER)
+        return replay
+    if (time := _for_all_groups(at)) is not None:
+        options += f" --at {shell_word(shown(time.ms, UTC))}"
+    commands = [
+        f"  raftkv backup restore {catalog.location.as_argument()} --log {one.name} {options}  # {one.source.shards.group}\n"
+        for one in logs
+        if one.source and one.source.shards
+    ]
+    raise BackupError(
+        f"{catalog.location} holds a sharded cluster, and each group needs its own node. Run:\n{''.join(commands)}"
+        f"Then start these nodes, and run `raftkv shard resume` with all of them in --server. {_GROUPS_DIFFER}"
+    )
+
+
+def _for_all_groups(at: Moment | None) -> Time | None:
+    if isinstance(at, Place):
+        raise BackupError("a position belongs to one group; give a time in --at, or choose the group with --log")
+    return None if at is None else absolute(at)
+
+
+def described(replay: Replay) -> str:
+    """Describe the moment that `replay` has reached."""
+    source, plan = replay.source, replay.plan
+    group = "" if source.shards is None else f"the group {source.shards.group} of "
+    base = "" if plan.base is None else f"the full backup {name_of(plan.base)} and "
+    pieces = f"{len(plan.pieces):,} {'piece' if len(plan.pieces) == 1 else 'pieces'}"
+    return (
+        f"{group}the cluster {source.cluster_name} as of {source.created:%Y-%m-%d %H:%M:%S}.{source.created_ms % 1000:03} "
+        f"UTC (entry {plan.place}): {base}{pieces}, {'not encrypted' if replay.log.passphrase is None else 'encrypted'}"
+    )
+
+
+def _document(replay: Replay) -> dict[str, object]:
+    return {
+        "location": str(replay.log.root),
+        "encrypted": replay.log.passphrase is not None,
+        "source": replay.source,
+        "log": replay.log.name,
+        "base": None if replay.plan.base is None else name_of(replay.plan.base),
+        "pieces": len(replay.plan.pieces),
+    }

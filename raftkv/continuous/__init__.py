@@ -1,0 +1,23 @@
+"""Continuous backup: the leader uploads the history's new entries, and a restore replays them on a full backup.
+
+It needs no machine version and no lock. The format and its rules are in docs/internals/format-backup-log.md.
+
+=========  ==============================================================================
+pieces     the name and the file of a piece, which holds consecutive entries
+header     the file that says whose log a directory is, and from which logs it descends
+log        the pieces and full backups of one epoch of a cluster
+catalog    all logs in a location, and which of them a restore takes
+plan       chooses the full backup and the pieces that lead to a moment
+parallel   several requests to a location at once
+replay     rebuilds the state that a plan leads to
+automatic  the restore of a node that starts with `restore_if_empty`
+entries    reads the next entries from a node's history
+branch     chooses the piece that a leader continues, and adds to it
+requests   what a node asks of its destination
+worker     runs those requests with a time limit, in a thread or a child process
+retention  deletes old pieces, and the backups of ancestors
+lag        how much a node would lose now
+=========  ==============================================================================
+
+A node's side is in `raftkv.server.backup_log` and `raftkv.server.startup.empty_directory`.
+"""

@@ -1,0 +1,80 @@
+"""The restore of a node that starts with `restore_if_empty`.
+
+Invariants:
+
+- A node starts empty only if the location exists, can be listed, and holds no backup of any kind.
+- The restored state is uploaded as a full backup before the node serves. So its first write already has a base, however
+  soon the machine is lost again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.backup.archive import Progress
+from raftkv.backup.location import Location, reported
+from raftkv.backup.manifest import MANIFEST_FILE, Source
+from raftkv.backup.pages import DATA_FILE, pages_of
+from raftkv.backup.retention import BackupSet
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.header import LOG_NAME, Header, log_name
+from raftkv.continuous.log import Log
+from raftkv.continuous.replay import Replay
+from raftkv.errors import BackupError
+from raftkv.kv.store import Rows
+
+_RUNBOOK: Final = 'follow "Restore" in docs/operations/backup.md'
+
+
+def find_newest(
+    location: Location, passphrase: bytes | None, cluster_name: str, warn: Callable[[str], None]
+) -> Replay | None:
+    """Return the newest state in `location`, or None if it holds no backup. Blocks, and raises `BackupError`."""
+    with reported(location, "list"):
+        location.names()  # first, because only this distinguishes a denied request from a missing bucket
+        if not location.exists():
+            raise BackupError(f"{location} does not exist; correct backup_to, or create it for a first start")
+    catalog = Catalog(location, passphrase)
+    if not catalog.unreadable and all(log.is_empty() and not log.ancestors for log in catalog.logs.values()):
+        if (other := _find_other_backup(location, depth=2)) is not None:
+            raise BackupError(
+                f"{other} is a backup, but not a complete scheduled one in backup_to itself; correct backup_to, restore "
+                "it with `raftkv backup restore`, or move it away"
+            )
+        return None
+    replay = Replay(catalog, catalog.choose()[0], None, warn)
+    if replay.source.cluster_name != cluster_name:
+        raise BackupError(
+            f"{location} holds the cluster {replay.source.cluster_name}, and this node belongs to {cluster_name}; "
+            "correct backup_to or cluster_name"
+        )
+    return replay
+
+
+def _find_other_backup(location: Location, depth: int) -> Location | None:
+    with reported(location, "list"):
+        if not {MANIFEST_FILE, DATA_FILE}.isdisjoint(location.names()):
+            return location
+        names = location.directories() if depth else []
+    for name in names:
+        is_ignored = name.startswith(".") or name == "lost+found" or LOG_NAME.match(name)
+        if not is_ignored and (found := _find_other_backup(location.child(name), depth - 1)):
+            return found
+    return None
+
+
+def check_single_node(source: Source) -> None:
+    """Raise `BackupError` if the cluster had other nodes, which may still be running."""
+    if source.shards is not None:
+        raise BackupError(f"the backup is of a sharded cluster; {_RUNBOOK}")
+    if len(source.incarnations) > 1:
+        raise BackupError(f"the backup is of a cluster of {len(source.incarnations)} members; {_RUNBOOK}")
+
+
+def publish(location: Location, passphrase: bytes | None, heir: Header, rows: Rows, progress: Progress) -> None:
+    """Upload the header and the first full backup of a restored cluster. Without the header it would be unrelated."""
+    source = heir.source
+    Log(location, log_name(source), passphrase).write_header(heir)
+    backups = BackupSet(location, source.cluster_name, source.cluster_id, source.origin)
+    backups.add(source, pages_of(rows), passphrase, progress)

@@ -1,0 +1,145 @@
+"""All logs in a location, and which of them a restore takes.
+
+A log is an *end* unless another log descends from it and it has not grown since. A restore takes the only end. It never
+chooses among several, because the newest may be an empty cluster that a supervisor started after the loss.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC
+
+from raftkv.backup.archive import SCHEDULED_NAME, find_manifest
+from raftkv.backup.location import Location, reported
+from raftkv.backup.manifest import MANIFEST_FILE, Source
+from raftkv.backup.retention import name_of
+from raftkv.continuous.header import LOG_NAME, Ancestor, log_name
+from raftkv.continuous.log import Log
+from raftkv.errors import BackupError
+from raftkv.history.moments import shown
+from raftkv.history.protocol import Moment, Place
+
+
+def has_logs(location: Location) -> bool:
+    """Return whether `location` is the destination of a continuous backup. Raises `BackupError`."""
+    with reported(location, "list"):
+        names = location.names()
+    return MANIFEST_FILE not in names and any(map(LOG_NAME.match, names))
+
+
+def short_id(name: str) -> str:
+    """Return the digits of the cluster id in the name of a log or of a scheduled backup; empty for any other name."""
+    found = LOG_NAME.match(name) or SCHEDULED_NAME.fullmatch(name)
+    return "" if found is None else found["cluster_id"]
+
+
+class Catalog:
+    """What `location` holds now, or only what it holds of the cluster `cluster_id`. Blocks, and raises `BackupError`.
+
+    Attributes:
+        logs: by name. A cluster with only scheduled backups has a log without pieces.
+        unreadable: the error for each scheduled backup whose manifest cannot be read.
+        incomplete: the scheduled backups that have no manifest.
+    """
+
+    def __init__(self, location: Location, passphrase: bytes | None, cluster_id: str = "") -> None:
+        self.location = location
+        self.logs: dict[str, Log] = {}
+        self.unreadable: dict[str, str] = {}
+        self.incomplete: list[str] = []
+        self._passphrase = passphrase
+        with reported(location, "list"):
+            names = [name for name in location.directories() if short_id(name).startswith(cluster_id[:8])]
+        for log in map(self.log, filter(LOG_NAME.match, names)):
+            log.header = log.read_header()
+        for name in sorted(filter(SCHEDULED_NAME.fullmatch, names), reverse=True):
+            self._add_backup(name)
+
+    def log(self, name: str) -> Log:
+        """Return the log `name`, which need not exist."""
+        if name not in self.logs:
+            self.logs[name] = Log(self.location, name, self._passphrase)
+        return self.logs[name]
+
+    def log_of(self, source: Source) -> Log:
+        """Return the log to which a backup belongs. A cluster's first backup may precede its founding id."""
+        for log in () if source.founding else self.logs.values():
+            known = log.source
+            if known and known.cluster_id == source.cluster_id and known.origin.is_tied_to(source.origin):
+                return log
+        return self.log(log_name(source))
+
+    def _add_backup(self, name: str) -> None:
+        try:
+            manifest = find_manifest(self.location.child(name))
+        except BackupError as error:
+            self.unreadable[name] = str(error)
+            return
+        if manifest is None:
+            self.incomplete.append(name)
+        elif manifest.scheduled and name_of(manifest.source) == name:
+            self.log_of(manifest.source).bases.append(manifest.source)
+
+    def ends(self) -> list[Log]:
+        """Return the logs that no other continues."""
+        used = {name: log for name, log in self.logs.items() if not log.is_empty()}
+        ancestors = {one for log in used.values() for one in log.ancestors if one.log in used}
+        continued = {one.log for one in ancestors if not used[one.log].has_grown_since(one)}
+        return [used[name] for name in sorted(used.keys() - continued)]
+
+    def choose(self, name: str | None = None) -> list[Log]:
+        """Return the log `name`, or else the only end, or one end for each group of a sharded cluster."""
+        if name is not None:
+            if name not in self.logs or self.logs[name].is_empty():
+                used = [log for log in self.logs.values() if not log.is_empty()]
+                raise BackupError(f"{self.location} has no log {name!r}{'; it has:' if used else ''}{_listing(used)}")
+            return [self.logs[name]]
+        known = {short_id(log.name) for log in self.logs.values() if not log.is_empty()}
+        for backup, error in self.unreadable.items():
+            if short_id(backup) not in known:
+                raise BackupError(f"{error}. It may hold the newest state; repair it, or move it away")
+        ends = self.ends()
+        if not ends:
+            raise BackupError(f"there is no complete backup in {self.location} yet")
+        if len(ends) > 1 and not _are_groups(ends):
+            raise BackupError(
+                f"{self.location} holds the backups of {len(ends)} clusters, and none continues the others: they are "
+                "unrelated, or have forked at a restore. Choose one with --log, or move away the directories that "
+                f"have the others' ids in their names:{_listing(ends)}"
+            )
+        return ends
+
+    def log_at(self, log: Log, moment: Moment | None) -> Log:
+        """Return `log`, or the ancestor that was running at `moment`, which is not an age."""
+        if moment is not None:
+            number = moment.index if isinstance(moment, Place) else moment.ms * 1000
+            for ancestor in log.ancestors:
+                if number < ancestor.restored_us and ancestor.log in self.logs:
+                    log = self.logs[ancestor.log]
+        return log
+
+    def line_of(self, log: Log) -> tuple[Ancestor, ...]:
+        """Return the ancestors of a cluster that is restored from `log`, without those that have been deleted."""
+        return log.as_ancestor(), *(one for one in log.ancestors if one.log in self.logs)
+
+
+def _are_groups(logs: list[Log]) -> bool:
+    """Return whether `logs` are different groups of one sharded cluster."""
+    maps = [log.source.shards for log in logs if log.source and log.source.shards]
+    return len({one.group for one in maps}) == len(logs) and len({one.family for one in maps}) == 1
+
+
+def _listing(logs: list[Log]) -> str:
+    return "".join(f"\n  --log {log.name}   ({_described(log)})" for log in logs)
+
+
+def _described(log: Log) -> str:
+    reach, source = log.as_ancestor(), log.source
+    facts = [f"id {short_id(log.name)}"]
+    if source is not None and source.shards is not None:
+        facts.append(f"group {source.shards.group}")
+    until_ms = max([reach.newest[0], *(base.created_ms for base in log.bases)])
+    facts.append(f"up to entry {reach.index}, at about {shown(until_ms, UTC)}")
+    facts.append(
+        f"about {log.bases[0].estimated_rows:,} rows in its last full backup" if log.bases else "no full backup"
+    )
+    return "; ".join(facts)

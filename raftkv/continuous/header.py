@@ -1,0 +1,77 @@
+"""The header of a log: whose it is, and its *line of descent*, the logs from which its cluster was restored.
+
+A restore leaves the header in the data directory, and the node copies it to its destination.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from raftkv.backup.manifest import Source
+from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
+from raftkv.errors import BackupError
+from raftkv.storage.disk import Disk, read_file
+from raftkv.storage.restore_marks import DESCENT_PATH
+
+HEADER_FILE: Final = "header"
+MAGIC: Final = b"raftkvLH"
+FORMAT_VERSION: Final = 1
+MAX_HEADER_BYTES: Final = 16 << 20
+LOG_NAME: Final = re.compile(r"\A[A-Za-z0-9][A-Za-z0-9._+-]*-log-(?P<cluster_id>[0-9a-f]{8})-[0-9a-f]{8}\Z")
+
+
+class Ancestor(Struct, frozen=True):
+    """A log from which a cluster descends, and how far it reached at the restore.
+
+    Attributes:
+        newest: the `order` of its newest piece.
+        index: the highest entry of that piece and of its full backups.
+        restored_us: the Unix time of the restore in microseconds, which is also the first index of its heir.
+    """
+
+    log: Annotated[str, Meta(pattern=LOG_NAME.pattern)]
+    newest: tuple[int, int]
+    index: int
+    restored_us: int = 0
+
+
+class Header(Struct, frozen=True):
+    """`source` describes the cluster when the header was written. `ancestors` begins with the latest."""
+
+    source: Source
+    ancestors: tuple[Ancestor, ...] = ()
+
+
+def log_name(source: Source) -> str:
+    """Return the directory of the log of `source`. A restored, recovered or newly founded cluster has another."""
+    return f"{source.cluster_name}-log-{source.cluster_id[:8]}-{source.founding[:8]:0<8}"
+
+
+def encode_header(header: Header) -> bytes:
+    """Return the file."""
+    return wrap(MAGIC, FORMAT_VERSION, msgspec.json.encode(header))
+
+
+def decode_header(data: bytes) -> Header | None:
+    """Return the header, or None if it is damaged. Raises `BackupError` if a newer release wrote it."""
+    try:
+        return msgspec.json.decode(unwrap(MAGIC, FORMAT_VERSION, data), type=Header)
+    except UnknownVersion as error:
+        raise BackupError(f"upgrade raftkv to read the header of the continuous backup: {error}") from error
+    except (Damaged, ValueError, RecursionError):
+        return None
+
+
+def stored_ancestors(disk: Disk, cluster_id: bytes) -> tuple[Ancestor, ...]:
+    """Return the line of descent that a restore has left in a data directory. It lapses with the cluster id."""
+    if disk.exists(DESCENT_PATH):
+        with suppress(BackupError):
+            header = decode_header(read_file(disk, DESCENT_PATH, MAX_HEADER_BYTES))
+            if header is not None and header.source.cluster_id == cluster_id.hex():
+                return header.ancestors
+    return ()

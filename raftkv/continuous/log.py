@@ -1,0 +1,179 @@
+"""A *log*: the pieces of one epoch of a cluster, and its scheduled backups, which are the *bases* of a replay.
+
+::
+
+    CLUSTER-log-ID-FOUNDING/header
+    CLUSTER-log-ID-FOUNDING/PERIOD/CLOCK-AFTER-LAST-ID-PARENT
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from raftkv.backup.archive import Backup
+from raftkv.backup.location import Location, reported
+from raftkv.backup.manifest import Source
+from raftkv.backup.retention import name_of
+from raftkv.continuous.header import HEADER_FILE, Ancestor, Header, decode_header, encode_header
+from raftkv.continuous.pieces import Content, DamagedPiece, Piece, PieceCodec, TornPiece, new_piece, parse_name
+from raftkv.errors import BackupError
+
+PERIOD_MS: Final = 600_000
+"""The pieces of this long share a directory. At one a second, S3 lists them in one request."""
+
+
+def directory_of(piece: Piece, log: Location) -> Location:
+    """Return the directory that holds `piece`."""
+    return log.child(str(piece.clock_ms // PERIOD_MS))
+
+
+def download(log: Location, piece: Piece) -> bytes:
+    """Return the file of `piece`. Raises `DamagedPiece` if there is none, and otherwise `BackupError`."""
+    directory = directory_of(piece, log)
+    with reported(directory, f"read {piece} in"):
+        try:
+            return directory.get(str(piece))
+        except FileNotFoundError:
+            raise DamagedPiece(f"the piece {directory}/{piece} is missing") from None
+
+
+class Log:
+    """The log `name` in the destination `root`. It lists each directory once, so it does not see later pieces.
+
+    All methods block, and raise `BackupError`. `catalog` sets `header` and `bases`.
+    """
+
+    def __init__(self, root: Location, name: str, passphrase: bytes | None) -> None:
+        self.root = root
+        self.name = name
+        self.location = root.child(name)
+        self.passphrase = passphrase
+        self.header: Header | None = None
+        self.bases: list[Source] = []
+        self._codec = PieceCodec(name, passphrase)
+        self._periods: list[int] | None = None
+        self._listed: dict[int, list[Piece]] = {}
+        self._made_period: int | None = None
+
+    # Reading.
+
+    def periods(self) -> list[int]:
+        """Return the numbers of the directories, newest first."""
+        if self._periods is None:
+            with reported(self.location, "list"):
+                names = self.location.names()
+            self._periods = sorted({int(name) for name in names if name.isdecimal()}, reverse=True)
+        return self._periods
+
+    def pieces_in(self, period: int) -> list[Piece]:
+        """Return the pieces of one directory, newest first."""
+        if period not in self._listed:
+            directory = self.location.child(str(period))
+            with reported(directory, "list"):
+                pieces = filter(None, map(parse_name, directory.names()))
+            self._listed[period] = sorted(pieces, key=lambda piece: (piece.order, piece), reverse=True)
+        return self._listed[period]
+
+    def newest_first(self, not_after_ms: int | None = None) -> Iterator[Piece]:
+        """Yield the pieces up to a time on the log's clock. A directory is listed only when it is reached."""
+        for period in self.periods():
+            if not_after_ms is None:
+                yield from self.pieces_in(period)
+            elif period <= not_after_ms // PERIOD_MS:
+                yield from (piece for piece in self.pieces_in(period) if piece.clock_ms <= not_after_ms)
+
+    def oldest_first(self, after_ms: int) -> Iterator[Piece]:
+        """Yield the pieces that end later than a time on the log's clock."""
+        for period in reversed(self.periods()):
+            if period >= after_ms // PERIOD_MS:
+                yield from (piece for piece in reversed(self.pieces_in(period)) if piece.clock_ms > after_ms)
+
+    def newest(self) -> Piece | None:
+        """Return the newest piece, which may be damaged."""
+        return next(self.newest_first(), None)
+
+    def read(self, piece: Piece) -> Content:
+        """Return the checked content of `piece`."""
+        return self.decode(piece, download(self.location, piece))
+
+    def decode(self, piece: Piece, data: bytes) -> Content:
+        """Like `PieceCodec.decode`, with errors that name the file."""
+        try:
+            return self._codec.decode(piece, data)
+        except BackupError as error:
+            raise type(error)(f"cannot use the piece {directory_of(piece, self.location)}/{piece}: {error}") from error
+
+    def read_header(self) -> Header | None:
+        """Return the header, or None if it is missing or damaged."""
+        with reported(self.location, f"read {HEADER_FILE} in"), suppress(FileNotFoundError):
+            return decode_header(self.location.get(HEADER_FILE))
+        return None
+
+    def open_base(self, base: Source) -> Backup:
+        """Return one of the full backups."""
+        return Backup(self.root.child(name_of(base)), self.passphrase)
+
+    @property
+    def source(self) -> Source | None:
+        """The latest description of the cluster."""
+        known = self.bases if self.header is None else [*self.bases, self.header.source]
+        return max(known, key=lambda source: source.created_ms, default=None)
+
+    def is_empty(self) -> bool:
+        """Return whether there is neither a piece nor a full backup."""
+        return not self.bases and self.newest() is None
+
+    # The line of descent.
+
+    @property
+    def ancestors(self) -> tuple[Ancestor, ...]:
+        """The logs from which this one descends, latest first."""
+        return () if self.header is None else self.header.ancestors
+
+    def as_ancestor(self) -> Ancestor:
+        """Return how far the log reaches."""
+        clock_ms, last = (0, 0) if (newest := self.newest()) is None else newest.order
+        return Ancestor(self.name, (clock_ms, last), max([last, *(base.index for base in self.bases)]))
+
+    def has_grown_since(self, then: Ancestor) -> bool:
+        """Return whether the cluster has written on after a restore saw its log."""
+        now = self.as_ancestor()
+        return now.newest > then.newest or now.index > then.index
+
+    # Writing.
+
+    def write_header(self, header: Header) -> None:
+        """Store `header`, unless an intact one is there that knows as much."""
+        found = self.read_header()
+        if found is None or (header.ancestors and not found.ancestors):
+            with reported(self.location, "write to"):
+                self.location.delete(HEADER_FILE)
+                with self.location.create(HEADER_FILE) as file:
+                    file.write(encode_header(header))
+
+    def add(self, parent: str, content: Content) -> Piece:
+        """Write the piece that continues `parent`."""
+        piece = new_piece(parent, content)
+        data, directory = self._codec.encode(piece, content), directory_of(piece, self.location)
+        try:
+            with reported(directory, "write to"):
+                if self._made_period == piece.clock_ms // PERIOD_MS:
+                    directory.put(str(piece), data)
+                else:
+                    with directory.create(str(piece)) as file:
+                        file.write(data)
+        except BackupError:
+            self._delete_if_torn(piece)
+            raise
+        self._made_period = piece.clock_ms // PERIOD_MS
+        return piece
+
+    def _delete_if_torn(self, piece: Piece) -> None:
+        """An upload can fail and yet be complete. Another leader may then have continued it already."""
+        with suppress(BackupError), reported(self.location, "delete in"):
+            try:
+                self.read(piece)
+            except TornPiece:
+                directory_of(piece, self.location).delete(str(piece))

@@ -1,0 +1,128 @@
+"""Rebuilds a moment of a continuous backup: loads the full backup, and applies the pieces with the state machine.
+
+Each entry's digest is checked. Verifying and restoring use the same function, so what verifies can be restored.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from raftkv.backup.archive import Progress, no_progress
+from raftkv.backup.location import Location, no_warning
+from raftkv.backup.manifest import Manifest, Source, state_facts
+from raftkv.backup.restore import LoadingStore
+from raftkv.backup.retention import name_of
+from raftkv.continuous.catalog import Catalog, has_logs, short_id
+from raftkv.continuous.header import Ancestor, Header, encode_header
+from raftkv.continuous.log import Log, download
+from raftkv.continuous.parallel import in_parallel
+from raftkv.continuous.pieces import DamagedPiece
+from raftkv.continuous.plan import make_plan
+from raftkv.errors import BackupError, Corrupt, InvariantBroken, UnknownFormat
+from raftkv.history.moments import shown
+from raftkv.history.protocol import Moment, Time
+from raftkv.history.replay import apply_up_to
+from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.store import Rows, Store
+from raftkv.storage.disk import Disk, replace_file
+from raftkv.storage.restore_marks import DESCENT_PATH
+
+
+class Replay:
+    """The state of `log` at `moment`, or at its end. It blocks, and raises `BackupError`.
+
+    Attributes:
+        source: describes the cluster, and after `load`, the moment that was reached.
+        ancestors: the line of descent of a cluster that is restored from it.
+    """
+
+    def __init__(
+        self, catalog: Catalog, log: Log, moment: Moment | None = None, warn: Callable[[str], None] = no_warning
+    ) -> None:
+        moment = absolute(moment) if isinstance(moment, Time) else moment
+        self.ancestors = catalog.line_of(log)
+        self.log = log = catalog.log_at(log, moment)
+        unreadable = {name: error for name, error in catalog.unreadable.items() if short_id(name) == short_id(log.name)}
+        for error in unreadable.values():
+            warn(error)
+        self._unreadable = unreadable if moment is None else {}
+        self.plan = make_plan(log, moment, warn)
+        self._base = None if self.plan.base is None else log.open_base(self.plan.base)
+        if (source := self.plan.base or log.source) is None:
+            raise BackupError(f"the header of {log.location} is missing or damaged, and there is no full backup")
+        self.source = source
+
+    def load(self, store: Store, progress: Progress = no_progress) -> None:
+        """Put the state into the empty `store`. `progress` counts the rows of the full backup, and then the entries."""
+        rows, first = (0, 0) if self._base is None else (self._base.manifest.rows, self._base.source.index)
+        total = rows + self.plan.place.index - first
+        if self._base is not None:
+            try:
+                self._base.load(store, lambda done, _: progress(done, total))
+            except BackupError as error:
+                raise BackupError(
+                    f"the full backup {name_of(self.source)} cannot be used: {error}. If it is damaged, move it away, "
+                    "so that the replay begins at an older one"
+                ) from error
+        machine = KvMachine(store)
+        self._apply_pieces(machine, lambda: progress(rows + machine.applied_index - first, total))
+        if self.plan.pieces:
+            reached_ms = machine.clock_ms + machine.offsets.cluster_ms
+            self.source = replace(self.source, created_ms=reached_ms, clock_ms=machine.clock_ms, **state_facts(store))
+        for name, reason in self._unreadable.items():
+            if name > name_of(self.source):
+                raise BackupError(f"{reason}. It may hold the newest state; repair it, or move it away")
+
+    def _apply_pieces(self, machine: KvMachine, after_piece: Callable[[], None]) -> None:
+        place = self.plan.place
+        with closing(in_parallel(self.log.location, download, self.plan.pieces)) as files:
+            for piece in self.plan.pieces:
+                checked = machine.applied_index
+                try:
+                    for record in self.log.decode(piece, next(files)).records:
+                        if machine.applied_index < record.index <= place.index:
+                            apply_up_to(machine, record, place)
+                except (DamagedPiece, Corrupt, InvariantBroken) as error:
+                    advice = f". To restore the last moment before that, give --at {checked}" if checked else ""
+                    raise BackupError(f"{error}{advice}") from error
+                except UnknownFormat as error:
+                    raise BackupError(str(error)) from error
+                after_piece()
+
+    def verify(self, progress: Progress = no_progress) -> None:
+        """Rebuild the state in a temporary directory."""
+        with tempfile.TemporaryDirectory(prefix="raftkv-") as work, closing(LoadingStore(Path(work, "state"))) as store:
+            self.load(store, progress)
+
+
+def absolute(moment: Time) -> Time:
+    """Return the time that an age means now. Raises `BackupError` for a time in the future."""
+    now_ms = time.time_ns() // 1_000_000
+    if moment.ago:
+        return Time(max(now_ms - moment.ms, 0))
+    if moment.ms > now_ms + 1_000:
+        raise BackupError(f"that time is in the future; it is {shown(now_ms)} here")
+    return moment
+
+
+def ancestors_of_backup(location: Location, manifest: Manifest) -> tuple[Ancestor, ...]:
+    """Return the line of descent of a cluster that is restored from one full backup; empty unless a log is beside it."""
+    with suppress(BackupError):  # the restore itself needs no right to list the destination
+        if manifest.scheduled and has_logs(destination := location.parent()):
+            catalog = Catalog(destination, None)
+            return catalog.line_of(catalog.log_of(manifest.source))
+    return ()
+
+
+def record_descent(ancestors: tuple[Ancestor, ...], disk: Disk, restored: Source, rows: Rows) -> Header:
+    """Store the header of a `restored` cluster in its data directory, and return it. This is a `Finish`."""
+    parent, *earlier = ancestors
+    header = Header(restored, (replace(parent, restored_us=restored.index), *earlier))
+    replace_file(disk, DESCENT_PATH, encode_header(header))
+    return header

@@ -1,0 +1,172 @@
+"""What a node asks of its destination. Each request is a value, so that a child process can run it as well."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, ClassVar, Protocol, TypeVar
+
+from msgspec import Struct
+
+from raftkv.backup.location import Location, check_location, locate
+from raftkv.backup.manifest import Source
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.header import Header, log_name
+from raftkv.continuous.log import Log
+from raftkv.continuous.pieces import Content, DamagedPiece, OtherKey, Piece, Point
+from raftkv.continuous.plan import Break, follow_parents
+from raftkv.continuous.retention import prune_ancestors, prune_pieces
+from raftkv.errors import BackupError
+from raftkv.history.protocol import Place
+
+_Result = TypeVar("_Result")
+_Result_co = TypeVar("_Result_co", covariant=True)
+
+
+class Session:
+    """A connection to the destination `where`. `Open` sets `header` and `log`."""
+
+    header: Header
+    log: Log
+
+    def __init__(self, where: str, passphrase: bytes | None) -> None:
+        self.where = where
+        self.passphrase = passphrase
+
+    def connect(self) -> Location:
+        """Return the destination."""
+        return locate(self.where, what="the backup destination")
+
+    def catalog(self, cluster_id: str = "") -> Catalog:
+        """Return what the destination holds now."""
+        return Catalog(self.log.root, self.passphrase, cluster_id)
+
+    def call(self, request: Request[_Result]) -> _Result:
+        """See `Caller`."""
+        return request.run(self)
+
+
+class Request(Protocol[_Result_co]):
+    """A request. `result` is the type that `run` returns."""
+
+    result: ClassVar[Any]
+
+    def run(self, session: Session) -> _Result_co:
+        """Carry out the request. It blocks, and raises `BackupError`."""
+
+
+class Caller(Protocol):
+    """Runs requests in one `Session`."""
+
+    def call(self, request: Request[_Result]) -> _Result:
+        """Return the result of `request`. After an error, the next request must be `Open`."""
+
+
+class Preload(Struct, frozen=True, tag=True):
+    """Imports the destination's library, which would otherwise delay the first upload after a failover."""
+
+    result: ClassVar[Any] = None
+
+    def run(self, session: Session) -> None:
+        check_location(session.where, what="the backup destination", load=True)
+
+
+class Open(Struct, frozen=True, tag=True):
+    """Connects, and makes sure that the log has its header."""
+
+    result: ClassVar[Any] = None
+    header: Header
+
+    def run(self, session: Session) -> None:
+        session.header = self.header
+        session.log = Log(session.connect(), log_name(self.header.source), session.passphrase)
+        session.log.write_header(self.header)
+
+
+class ReadTip(Struct, frozen=True, tag=True):
+    """Reads back the newest intact piece up to the entry `last` that is not among `tried`, and returns its end."""
+
+    result: ClassVar[Any] = tuple[Piece, Point] | None
+    last: int
+    tried: list[str]
+
+    def run(self, session: Session) -> tuple[Piece, Point] | None:
+        with suppress(OtherKey):
+            for piece in session.log.newest_first():
+                if piece.last <= self.last and piece.id not in self.tried:
+                    with suppress(DamagedPiece):
+                        return piece, session.log.read(piece).end
+        return None
+
+
+class ListBases(Struct, frozen=True, tag=True):
+    """Returns the full backups, newest first."""
+
+    result: ClassVar[Any] = list[Source]
+
+    def run(self, session: Session) -> list[Source]:
+        return session.catalog(session.header.source.cluster_id).log(session.log.name).bases
+
+
+class Add(Struct, frozen=True, tag=True):
+    """Uploads the piece that continues `parent`."""
+
+    result: ClassVar[Any] = Piece
+    parent: str
+    content: Content
+
+    def run(self, session: Session) -> Piece:
+        return session.log.add(self.parent, self.content)
+
+
+class Findings(Struct, frozen=True):
+    """Why a full backup is needed, and why a restore would not choose the log by itself. Each is empty if all is well."""
+
+    gap: str
+    ambiguity: str
+
+
+class Audit(Struct, frozen=True, tag=True):
+    """Checks that a restore would reach the piece `tip`. It lists the pieces, and reads only the first."""
+
+    result: ClassVar[Any] = Findings
+    tip: Piece
+
+    def run(self, session: Session) -> Findings:
+        catalog = session.catalog()
+        log = catalog.log(session.log.name)
+        try:
+            catalog.choose()
+            is_continued = not log.is_empty() and log not in catalog.ends()
+            ambiguity = "another cluster has been restored from this log, and writes there" if is_continued else ""
+        except BackupError as error:
+            ambiguity = "" if log.is_empty() else str(error)
+        return Findings(self._gap(log), ambiguity)
+
+    def _gap(self, log: Log) -> str:
+        if self.tip not in log.newest_first(self.tip.clock_ms):
+            return f"the piece {self.tip} is missing from {log.location}"
+        try:
+            base = follow_parents(log, self.tip, Place(self.tip.last)).base
+        except (Break, OtherKey) as error:
+            return str(error)
+        try:
+            if base is not None:
+                log.open_base(base)
+        except BackupError as error:  # the passphrase may have changed
+            return str(error)
+        return ""
+
+
+class Prune(Struct, frozen=True, tag=True):
+    """Deletes old pieces, and with `keep`, old backups of the ancestors. Returns the names of those backups."""
+
+    result: ClassVar[Any] = list[str]
+    keep: int | None
+
+    def run(self, session: Session) -> list[str]:
+        catalog = session.catalog()
+        prune_pieces(catalog.log(session.log.name))
+        return [] if self.keep is None else prune_ancestors(catalog, session.header, self.keep)
+
+
+AnyRequest = Preload | Open | ReadTip | ListBases | Add | Audit | Prune

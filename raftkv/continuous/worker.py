@@ -1,0 +1,153 @@
+"""Runs requests to the destination with a time limit: in a thread, which may pass them on to a child process.
+
+A request that hangs is left to its thread, and its child is killed. The next request gets a new thread and a new
+session. If the old upload ends after all, its piece is a side branch.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from queue import SimpleQueue
+from typing import Any, Final, TypeVar, cast
+
+import msgspec
+
+from raftkv.backup.child import ChildProcess, become_child, failure_reply, read_frame, write_frame
+from raftkv.continuous.requests import AnyRequest, Request, Session
+from raftkv.errors import BackupError, Unavailable
+from raftkv.threads import NodeThread
+
+MAX_HUNG: Final = 8
+"""How many threads may hang. Each holds one piece."""
+_MAX_FACTOR: Final = 16
+_POLL_S: Final = 0.1
+
+_Result = TypeVar("_Result")
+
+
+class _ChildSession(ChildProcess):
+    """A `Session` in a new process."""
+
+    def __init__(self, where: str, passphrase: bytes | None) -> None:
+        super().__init__(__name__)
+        self._send(msgspec.msgpack.encode((os.fsencode(where), passphrase)))
+
+    def call(self, request: Request[_Result]) -> _Result:
+        self._send(msgspec.msgpack.encode(request))
+        return cast("_Result", self._receive(request.result))
+
+
+class _Runner:
+    """A thread that runs the requests of one session."""
+
+    def __init__(self, where: str, passphrase: bytes | None, *, in_child: bool) -> None:
+        self._where = where
+        self._passphrase = passphrase
+        self._in_child = in_child
+        self._child: _ChildSession | None = None
+        self.jobs: SimpleQueue[tuple[Request[Any], Future[Any]] | None] = SimpleQueue()
+        self.thread = NodeThread(target=self._work, name="raftkv-backup-request", daemon=True)
+        self.thread.start()
+
+    def end(self) -> None:
+        self.jobs.put(None)
+        if (child := self._child) is not None:
+            child.kill()
+
+    def _work(self) -> None:
+        session = Session(self._where, self._passphrase)
+        for request, future in iter(self.jobs.get, None):
+            try:
+                future.set_result((self._live_child() if self._in_child else session).call(request))
+            except Exception as error:
+                future.set_exception(error)
+        if self._child is not None:
+            self._child.close()
+
+    def _live_child(self) -> _ChildSession:
+        if self._child is not None and self._child.has_exited():
+            self._child.close()
+            self._child = None
+        self._child = self._child or _ChildSession(self._where, self._passphrase)
+        return self._child
+
+
+class Worker:
+    """A `Caller` for one thread.
+
+    Args:
+        where, passphrase: the destination, and its key.
+        timeout_s: the limit for one request. It doubles each time that it is exceeded, so a slow link makes progress.
+        is_stopping: ends the wait for a request.
+        in_child: keep the destination's library out of this process.
+    """
+
+    def __init__(
+        self, where: str, passphrase: bytes | None, timeout_s: float, is_stopping: Callable[[], bool], *, in_child: bool
+    ) -> None:
+        self._new_runner = lambda: _Runner(where, passphrase, in_child=in_child)
+        self._timeout_s = timeout_s
+        self._is_stopping = is_stopping
+        self._in_child = in_child
+        self._limits_s: dict[type, float] = {}
+        self._hung: list[_Runner] = []
+        # Started in advance, because some Python versions cannot start a thread while the interpreter exits.
+        self._runner: _Runner | None = self._new_runner()
+
+    def call(self, request: Request[_Result]) -> _Result:
+        """Return the result of `request`. Raises `BackupError`, or `Unavailable` if the node is stopping."""
+        if self._runner is None:
+            self._hung = [runner for runner in self._hung if runner.thread.is_alive()]
+            if len(self._hung) >= MAX_HUNG:
+                raise BackupError(f"{MAX_HUNG} requests to the backup destination hang; if it works, restart the node")
+            self._runner = self._new_runner()
+        future: Future[_Result] = Future()
+        self._runner.jobs.put((request, future))
+        started_s, limit_s = time.monotonic(), self._limits_s.get(type(request), self._timeout_s)
+        while not wait([future], _POLL_S).done:
+            if self._is_stopping():
+                self.close()
+                raise Unavailable("the node is stopping")
+            if time.monotonic() - started_s > limit_s:
+                self._hung.append(self._runner)
+                self.close()
+                self._limits_s[type(request)] = min(2 * limit_s, _MAX_FACTOR * self._timeout_s)
+                raise BackupError(f"the backup destination did not answer within {limit_s:g} s")
+        if time.monotonic() - started_s < self._timeout_s / 2:
+            self._limits_s.pop(type(request), None)
+        return future.result()
+
+    def free_memory(self) -> None:
+        """End the child process, if there is one. The next request must be `Open`."""
+        if self._in_child:
+            self.close()
+
+    def close(self) -> None:
+        """End the thread and the child process, without waiting."""
+        runner, self._runner = self._runner, None
+        if runner is not None:
+            runner.end()
+
+
+def _serve() -> None:
+    """The child's main function. It raises `EOFError` when the node has gone."""
+    calls, replies = become_child()
+    where, passphrase = msgspec.msgpack.decode(read_frame(calls))
+    session, decoder = Session(os.fsdecode(where), passphrase), msgspec.msgpack.Decoder(AnyRequest)
+    while True:
+        data = read_frame(calls)
+        try:
+            reply = msgspec.json.encode([None, session.call(decoder.decode(data))])
+        except Exception as error:
+            reply = failure_reply(error)
+        write_frame(replies, reply)
+
+
+if __name__ == "__main__":
+    try:
+        _serve()
+    finally:
+        os._exit(0)  # a library's threads and exit handlers must not keep the process alive

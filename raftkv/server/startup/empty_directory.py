@@ -1,0 +1,146 @@
+"""Restores the newest backup into the empty, locked data directory of a node with `restore_if_empty`.
+
+A thread builds the directory in a subdirectory with a random name, and touches nothing else. So the node can abandon a
+restore that hangs. The next start deletes such a subdirectory, or finishes moving it up if that had begun.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import shutil
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import closing
+from datetime import UTC
+from functools import partial
+from typing import Final, TypeVar
+
+from raftkv.backup.location import locate
+from raftkv.backup.manifest import Source
+from raftkv.backup.restore import STAGING, Target, build, is_half_moved, move_up
+from raftkv.continuous.automatic import check_single_node, find_newest, publish
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.replay import Replay, record_descent
+from raftkv.continuous.retention import prune_ancestors
+from raftkv.errors import BackupError
+from raftkv.events import EventLogger
+from raftkv.history.moments import shown
+from raftkv.kv.store import Rows
+from raftkv.server.settings import NodeSettings
+from raftkv.storage.damaged import STATE_PATH
+from raftkv.storage.disk import Disk, OsDisk
+from raftkv.storage.identity import identity_exists
+from raftkv.storage.restore_marks import AUTOMATIC_STAGING
+from raftkv.storage.wal.hard_state import HARD_STATE_PATH
+from raftkv.storage.wal.replay import LOG_DIRECTORY
+from raftkv.storage.wal.wal import Wal, WalSettings
+from raftkv.threads import NodeThread
+
+_POLL_S: Final = 0.01
+_ABORT_S: Final = 2.0
+"""How long a stopping node waits for the restore to delete its files."""
+
+_Result = TypeVar("_Result")
+
+
+class AutomaticRestore:
+    """The steps of one automatic restore. They raise `BackupError`, and end early when `stop` is set."""
+
+    def __init__(
+        self, settings: NodeSettings, disk: OsDisk, wal_settings: WalSettings, stop: asyncio.Event, events: EventLogger
+    ) -> None:
+        self._settings = settings
+        self._disk = disk
+        self._wal_settings = wal_settings
+        self._stop = stop
+        self._events = events
+        self._staging = disk.root / f"{AUTOMATIC_STAGING}{secrets.token_hex(4)}"
+
+    def prepare(self) -> bool:
+        """Clean up after a start that was killed, and return whether the directory is empty."""
+        disk = self._disk
+        for staging in disk.root.glob(f"{AUTOMATIC_STAGING}*"):
+            if is_half_moved(staging):
+                move_up(staging)
+            else:
+                shutil.rmtree(staging)
+        if identity_exists(disk) or disk.exists(STATE_PATH):
+            return False
+        if disk.exists(STAGING):
+            raise BackupError(f"another restore into {disk.root} is running or was interrupted; if it ended, empty it")
+        if disk.exists(LOG_DIRECTORY) or disk.exists(HARD_STATE_PATH):  # a first start that ended before the identity
+            with closing(Wal.open(disk, self._wal_settings)) as wal:
+                if wal.recovered.last.index:
+                    return False
+            shutil.rmtree(disk.root / LOG_DIRECTORY)
+            disk.unlink(HARD_STATE_PATH)
+        return True
+
+    async def find(self) -> Replay | None:
+        """Return the newest state in the destination, or None if it holds no backup."""
+        return await self._in_thread(self._find)
+
+    async def restore(self, replay: Replay) -> None:
+        """Fill the directory with the state of `replay`."""
+        self._events.info("restore_started", log=replay.log.name, pieces=len(replay.plan.pieces))
+        if await self._in_thread(partial(self._build, replay)):
+            move_up(self._staging)
+            reached = replay.source
+            self._events.info("restore_finished", moment=shown(reached.created_ms, UTC), index=reached.index)
+
+    def _find(self) -> Replay | None:
+        settings = self._settings
+        location = locate(settings.backup_to or "", what="backup_to", warn=self._warn)
+        replay = find_newest(location, settings.backup_key, settings.cluster_name, self._warn)
+        if replay is None:
+            self._events.info("restore_skipped", reason=f"{location} holds no backup, so the node starts empty")
+        return replay
+
+    def _build(self, replay: Replay) -> bool:
+        settings = self._settings
+        target = Target(data_dir=self._disk.root, name=settings.name, peer_address=str(settings.peer_address))
+        try:
+            disk = OsDisk(self._staging)
+            build(replay, target, disk, self._wal_settings, self._check_running, partial(self._take_over, replay))
+        except BaseException:
+            shutil.rmtree(self._staging, ignore_errors=True)
+            raise
+        return True
+
+    def _take_over(self, replay: Replay, disk: Disk, restored: Source, rows: Rows) -> None:
+        """Make the restored cluster the end of its line of descent."""
+        location, key = replay.log.root, self._settings.backup_key
+        check_single_node(replay.source)
+        header = record_descent(replay.ancestors, disk, restored, rows)
+        publish(location, key, header, rows, self._check_running)
+        try:  # now, because a short-lived program never reaches its next scheduled backup
+            for name in prune_ancestors(Catalog(location, key), header, self._settings.tuning.backup_keep):
+                self._events.info("backup_deleted", location=str(location.child(name)))
+        except BackupError as error:
+            self._events.warning("backup_not_deleted", reason=str(error))
+
+    def _warn(self, reason: str) -> None:
+        self._events.warning("restore_warning", reason=reason)
+
+    def _check_running(self, done: int, total: int) -> None:
+        if self._stop.is_set():
+            raise BackupError("the node is stopping")
+
+    async def _in_thread(self, work: Callable[[], _Result]) -> _Result | None:
+        future: Future[_Result] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(work())
+            except BaseException as error:
+                future.set_exception(error)
+
+        NodeThread(target=run, name="raftkv-restore", daemon=True).start()
+        left_s = _ABORT_S
+        while not future.done() and left_s > 0:
+            await asyncio.sleep(_POLL_S)
+            left_s -= _POLL_S if self._stop.is_set() else 0
+        if self._stop.is_set() and (not future.done() or future.exception()):
+            return None
+        return future.result()

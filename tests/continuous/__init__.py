@@ -1,0 +1,1 @@
+"""Tests of the continuous backup and the automatic restore."""

@@ -1,0 +1,67 @@
+"""The file of a piece, and the recording of format 1."""
+
+from pathlib import Path
+
+import pytest
+
+from raftkv.backup.location import locate
+from raftkv.continuous import pieces
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.pieces import ROOT, Content, DamagedPiece, OtherKey, PieceCodec, Point, TornPiece, new_piece
+from raftkv.continuous.replay import Replay
+from raftkv.errors import BackupError
+from raftkv.history.protocol import Place
+from raftkv.history.spans import Record
+from tests.backup.samples import PASSPHRASE
+from tests.kv.driver import Driver, empty_store
+
+CONTENT = Content(Point(4, 100, b"a" * 16), 0, [Record(5, 1, 1, b"value", 200, b"b" * 16)])
+PIECE = new_piece(ROOT, CONTENT)
+
+
+def test_a_short_file_is_torn_and_a_changed_one_is_not():
+    codec = PieceCodec("log", None)
+    data = codec.encode(PIECE, CONTENT)
+    assert codec.decode(PIECE, data) == CONTENT
+    for at in range(len(data)):
+        with pytest.raises(TornPiece):
+            codec.decode(PIECE, data[:at])
+        with pytest.raises(DamagedPiece) as caught:
+            codec.decode(PIECE, data[:at] + bytes([data[at] ^ 0x80]) + data[at + 1 :])
+        assert caught.type is DamagedPiece
+
+
+def test_a_piece_does_not_pass_for_another():
+    data = PieceCodec("log", None).encode(PIECE, CONTENT)
+    for log, piece in ("other", PIECE), ("log", PIECE._replace(parent="1" * 16)):
+        with pytest.raises(DamagedPiece):
+            PieceCodec(log, None).decode(piece, data)
+    with pytest.raises(OtherKey):
+        PieceCodec("log", PASSPHRASE).decode(PIECE, data)
+
+
+def test_a_newer_format_is_not_taken_for_damage(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(pieces, "FORMAT_VERSION", 2)
+        data = PieceCodec("log", None).encode(PIECE, CONTENT)
+    with pytest.raises(BackupError, match="upgrade") as caught:
+        PieceCodec("log", None).decode(PIECE, data)
+    assert caught.type is BackupError
+
+
+@pytest.mark.long
+def test_no_nonce_is_used_twice_with_one_key():
+    codecs = [PieceCodec("log", PASSPHRASE), PieceCodec("log", PASSPHRASE)]
+    assert len({codec.encode(PIECE, CONTENT)[-32:] for codec in codecs * 2}) == 4
+
+
+@pytest.mark.long
+def test_the_recording_of_format_1_is_restored():
+    """Release 0.8.0 wrote it, in two runs with `restore_if_empty` that each appended to a list. Never record it again."""
+    catalog = Catalog(locate(str(Path(__file__).parent / "format-1")), PASSPHRASE)
+    [log] = catalog.choose()
+    for moment, runs in (None, [b"first", b"second"]), (Place(log.ancestors[0].index), [b"first"]):
+        replay, store = Replay(catalog, log, moment), empty_store()
+        replay.load(store)
+        assert replay.plan.pieces
+        assert Driver(store).read("LRANGE runs 0 -1") == runs

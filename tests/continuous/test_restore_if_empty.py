@@ -1,0 +1,141 @@
+"""A node that fills its empty directory from its backups."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from raftkv.errors import BackupError, InvalidSettings
+from tests.backup.samples import PASSPHRASE, backed_up, filled
+from tests.continuous.nodes import logging_node, wait_for_backup
+from tests.objects.conftest import eventually, node_at
+
+pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
+
+
+@pytest.fixture
+def backups(tmp_path):
+    (tmp_path / "backups").mkdir()
+    return tmp_path / "backups"
+
+
+def count_run(directory, destination, **settings):
+    """Run a program that counts its runs, and closes its node at once."""
+    with logging_node(directory, destination, restore_if_empty=True, **settings) as node:
+        return node.client.incr("runs")
+
+
+def assert_refused(directory, destination, reason, **settings):
+    with pytest.raises(BackupError, match=reason):
+        count_run(directory, destination, **settings)
+    assert not [*directory.iterdir()]
+
+
+@pytest.mark.parametrize("settings", [{}, {"shared": True}, {"backup_key": PASSPHRASE}], ids=["plain", "shared", "key"])
+def test_each_run_continues_the_last_and_old_backups_go(tmp_path, backups, settings):
+    assert [count_run(tmp_path / name, backups, backup_keep=2, **settings) for name in "abcd"] == [1, 2, 3, 4]
+    assert len([*backups.iterdir()]) == 4
+
+
+def test_an_ephemeral_node_is_restored(backups):
+    assert [count_run(None, backups), count_run(None, backups)] == [1, 2]
+
+
+@pytest.mark.parametrize("store", ["s3", "sftp"])
+def test_many_pieces_come_back_from_a_server(tmp_path, request, store):
+    server = request.getfixturevalue(store)
+    url, missing = ("s3://backups/app", "s3://other/app") if store == "s3" else (server.url("/"), server.url("/other"))
+    assert_refused(tmp_path / "a", missing, "does not exist")
+    with logging_node(tmp_path / "a", url, restore_if_empty=True) as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        for _ in range(20):
+            node.client.incr("runs")
+            wait_for_backup(node)
+    assert count_run(tmp_path / "b", url, backup_keep=1) == 21
+    assert count_run(tmp_path / "c", url) == 22
+
+
+def test_scheduled_backups_are_enough(tmp_path, backups):
+    with node_at(tmp_path / "a") as node:
+        node.client.set("key", "value")
+    for name in "abc":
+        with node_at(tmp_path / name, backup_to=backups, restore_if_empty=True) as node:
+            assert node.client.get("key") == b"value"
+            eventually(lambda node=node: node.status().report.last_backup_ms)
+
+
+def test_a_location_that_does_not_exist_is_refused(tmp_path):
+    assert_refused(tmp_path / "data", tmp_path / "mistyped", "does not exist")
+
+
+def test_a_bucket_that_cannot_be_listed_is_refused(tmp_path, s3):
+    s3.deny = lambda method, query: True
+    assert_refused(tmp_path / "data", "s3://backups/app", "cannot list")
+
+
+def test_a_manual_backup_is_not_taken_for_an_empty_location(tmp_path, backups):
+    backed_up(backups / "monday", filled().store)
+    for location in backups, backups / "monday":
+        assert_refused(tmp_path / "data", location, "monday")
+
+
+def test_a_backup_that_cannot_be_used_is_refused(tmp_path, backups):
+    count_run(tmp_path / "a", backups)
+    count_run(tmp_path / "b", backups)
+    assert_refused(tmp_path / "c", backups, "not encrypted", backup_key=PASSPHRASE)
+    assert_refused(tmp_path / "c", backups, "cluster_name", cluster_name="other")
+    max(backups.glob("*/data.bin")).write_bytes(b"?")
+    assert_refused(tmp_path / "c", backups, "truncated")
+
+
+def test_a_directory_with_data_is_not_touched_and_its_writes_are_a_fork(tmp_path, backups):
+    assert [count_run(tmp_path / name, backups) for name in "abba"] == [1, 2, 3, 2]
+    assert_refused(tmp_path / "c", backups, "forked")
+
+
+def test_the_backup_of_several_members_is_refused(tmp_path, backups):
+    with logging_node(tmp_path / "n1", backups) as first:
+        join = str(first._settings.peer)
+        with node_at(tmp_path / "n2", name="n2", join=join, standby=True) as second:
+            second.client.set("key", "value")
+            eventually(lambda: len(first.status().nodes) == 2)
+    assert_refused(tmp_path / "data", backups, "2 members")
+
+
+def test_a_restore_continues_after_a_kill_at_any_move(tmp_path, backups, monkeypatch):
+    count_run(tmp_path / "first", backups)
+    data, rename = tmp_path / "data", Path.rename
+
+    def copy_and_rename(path, target):
+        if Path(target).parent == data:
+            for directory in data, backups:
+                shutil.copytree(directory, tmp_path / "killed" / path.name / directory.name)
+        return rename(path, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", copy_and_rename)
+        count_run(data, backups)
+    with pytest.raises(InvalidSettings, match="interrupted"):
+        node_at(tmp_path / "killed/state/data").start()
+    assert [count_run(one / "data", one / "backups") for one in (tmp_path / "killed").iterdir()] == [2] * 7
+
+
+def test_a_first_start_that_failed_leaves_an_empty_directory(tmp_path, backups):
+    count_run(tmp_path / "first", backups)
+    with node_at(None) as other, pytest.raises(InvalidSettings):
+        node_at(tmp_path / "data", peer=str(other._settings.peer)).start()
+    assert count_run(tmp_path / "data", backups) == 2
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"backup_to": None},
+        {"history_ms": 0},
+        {"join": "127.0.0.1:2"},
+        {"peer": "127.0.0.1:1", "cluster": "n1=127.0.0.1:1,n2=127.0.0.1:2"},
+    ],
+)
+def test_contradictory_settings_are_refused(tmp_path, settings):
+    with pytest.raises(InvalidSettings, match=r"restore_if_empty|backup_log_ms"):
+        logging_node(tmp_path / "data", tmp_path, restore_if_empty=True, **settings)

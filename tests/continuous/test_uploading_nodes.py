@@ -1,0 +1,124 @@
+"""Real nodes upload their writes, and the command line restores them."""
+
+import shutil
+import threading
+
+import pytest
+from structlog.testing import capture_logs
+
+from raftkv.backup.location import LocalDirectory
+from raftkv.server import backup_log
+from tests.backup.restored_nodes import restored, run
+from tests.continuous.nodes import logging_node, report, verified, wait_for_backup
+from tests.objects.conftest import eventually, node_at
+
+pytestmark = pytest.mark.usefixtures("own_logging")
+
+
+def test_a_graceful_stop_uploads_the_rest(tmp_path):
+    with logging_node(tmp_path / "data", tmp_path / "backups", backup_log_ms=3_600_000) as node:
+        node.client.set("key", "early")
+        node.client.set("key", "last")
+    with restored(tmp_path / "backups", tmp_path / "restored") as node:
+        assert node.client.get("key") == b"last"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["location", "full backup", "drill"])
+def test_a_restored_cluster_continues_its_ancestor_and_a_drill_does_not(tmp_path, source):
+    backups = tmp_path / "backups"
+    with logging_node(tmp_path / "data", backups) as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        node.client.set("key", "first")
+    where = next(backups.glob("*Z-*")) if source == "full backup" else backups
+    options = ["--new-cluster"] * (source == "drill")
+    with restored(where, tmp_path / "second", *options, backup_to=backups, backup_log_ms=20) as node:
+        node.client.set("key", "second")
+    if source == "drill":
+        assert run("verify", backups, exit_code=1).count("--log raftkv-log-") == 2
+    else:
+        with restored(backups, tmp_path / "third") as node:
+            assert node.client.get("key") == b"second"
+
+
+@pytest.fixture
+def destination_works(monkeypatch):
+    """Uploads of pieces hang while this event is clear."""
+    works, new_file = threading.Event(), LocalDirectory._new_file
+    works.set()
+    monkeypatch.setattr(LocalDirectory, "_new_file", lambda self, name: works.wait() and new_file(self, name))
+    yield works
+    works.set()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("purged", [False, True])
+def test_a_hung_upload_is_reported_and_the_log_continues(tmp_path, monkeypatch, destination_works, purged):
+    monkeypatch.setattr(backup_log, "TIMEOUT_S", 0.3)
+    with logging_node(tmp_path / "data", tmp_path / "backups") as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        destination_works.clear()
+        eventually(lambda: node.client.incr("writes") and "did not answer" in report(node).problem)
+        assert report(node).lag_ms
+        if purged:
+            node.client.execute("RAFTKV.HISTORY", "PURGE")
+            eventually(lambda: node.client.incr("writes") and node.status().report.history.purged_index)
+        destination_works.set()
+        assert wait_for_backup(node) <= verified(tmp_path / "backups")
+        eventually(lambda: not report(node).problem)
+
+
+@pytest.mark.long
+def test_a_hung_upload_does_not_prevent_a_stop(tmp_path, monkeypatch, destination_works):
+    monkeypatch.setattr(backup_log, "FINISH_S", 0.1)
+    with capture_logs() as events, logging_node(tmp_path / "data", tmp_path / "backups") as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        destination_works.clear()
+        node.client.set("key", "value")
+    assert "backup_log_incomplete" in [event["event"] for event in events]
+
+
+@pytest.mark.long
+def test_a_destination_that_was_emptied_is_filled_again(tmp_path):
+    with logging_node(tmp_path / "data", tmp_path / "backups") as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        wait_for_backup(node)
+        shutil.move(tmp_path / "backups", tmp_path / "gone")
+        node.client.set("key", "value")
+        assert wait_for_backup(node) <= verified(tmp_path / "backups")
+
+
+@pytest.mark.long
+def test_a_follower_reports_a_leader_that_uploads_nothing_and_makes_up_for_it(tmp_path):
+    with logging_node(tmp_path / "n1", tmp_path / "backups") as first:
+        join = str(first._settings.peer)
+        with node_at(tmp_path / "n2", name="n2", join=join) as second:
+            eventually(lambda: first.status().node("n2").membership == "voter" and not first.status().changing)
+            first.client.execute("RAFTKV.TRANSFER", "n2")
+            eventually(lambda: "n2 uploads nothing" in report(first).problem)
+            first.client.set("key", "value")
+            assert report(first).lag_ms
+            assert report(second) is None
+            first.client.execute("RAFTKV.TRANSFER", "n1")
+            assert wait_for_backup(first) <= verified(tmp_path / "backups")
+
+
+@pytest.mark.long
+def test_a_follower_knows_how_far_the_leader_has_uploaded(tmp_path):
+    with logging_node(tmp_path / "n1", tmp_path / "backups") as leader:
+        join = str(leader._settings.peer)
+        with logging_node(tmp_path / "n2", tmp_path / "unused", name="n2", join=join, standby=True) as follower:
+            follower.client.set("key", "value")
+            assert wait_for_backup(follower) <= verified(tmp_path / "backups")
+    assert not (tmp_path / "unused").exists()
+
+
+@pytest.mark.long
+def test_a_node_whose_directory_was_deleted_backs_up_what_it_has(tmp_path):
+    with logging_node(tmp_path / "data", tmp_path / "backups", backup_log_ms=3_600_000) as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        node.client.set("key", "value")
+        shutil.rmtree(tmp_path / "data")
+        eventually(lambda: node._run._server._node.replica.space.files_lost)
+    with restored(tmp_path / "backups", tmp_path / "restored") as node:
+        assert node.client.get("key") == b"value"

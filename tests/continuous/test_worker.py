@@ -1,0 +1,49 @@
+"""Requests in a child process, and several at once."""
+
+import threading
+from contextlib import closing
+
+import pytest
+
+from raftkv.continuous import parallel
+from raftkv.continuous.branch import Branch
+from raftkv.continuous.header import Header
+from raftkv.continuous.requests import Audit, Findings, Open, Prune
+from raftkv.continuous.worker import Worker
+from raftkv.errors import BackupError
+from tests.backup.samples import PASSPHRASE
+from tests.continuous.model import Bucket, Cluster
+from tests.waiting import DEADLINE_SECONDS
+
+
+@pytest.mark.long
+def test_a_child_uploads_a_piece_with_one_request_and_survives_an_error(s3):
+    cluster, requests = Cluster(), []
+    with closing(Worker("s3://backups/app", PASSPHRASE, DEADLINE_SECONDS, lambda: False, in_child=True)) as worker:
+        worker.call(Open(Header(cluster.source)))
+        branch = Branch(worker, cluster.entries())
+        s3.deny = lambda method, query: requests.append(method)
+        cluster.write()
+        branch.extend(cluster.entries())
+        assert requests == ["PUT"]
+        s3.deny = lambda method, query: method == "PUT"
+        cluster.write()
+        with pytest.raises(BackupError, match="cannot write"):
+            branch.extend(cluster.entries())
+        worker.call(Open(Header(cluster.source)))
+        assert Branch(worker, cluster.entries()).tip == branch.tip
+        assert worker.call(Audit(branch.tip)) == Findings("", "")
+        assert worker.call(Prune(None)) == []
+
+
+def test_requests_overlap_keep_their_order_and_do_not_run_far_ahead():
+    together, started = threading.Barrier(parallel.THREADS, timeout=DEADLINE_SECONDS), []
+
+    def request(location, item):
+        started.append(item)
+        together.wait()
+        return item
+
+    for number, result in enumerate(parallel.in_parallel(Bucket().root, request, range(20 * parallel.THREADS))):
+        assert result == number
+        assert len(started) <= number + 2 * parallel.THREADS
