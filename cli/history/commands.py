@@ -89,7 +89,8 @@ def _given_options() -> bool:
 def purge(yes: bool, admin: Admin, as_json: bool) -> None:
     """Delete the history of every node, and the deleted data in it.
 
-    No earlier moment can be rebuilt afterwards. Backups are not affected. The exit code is 1 if a node was not purged.
+    No earlier moment can be rebuilt afterwards. Backups are not affected, and a continuous backup holds every value that
+    was written. The exit code is 1 if a node was not purged.
     """
     status = admin.status()
     if not yes:
@@ -101,6 +102,12 @@ def purge(yes: bool, admin: Admin, as_json: bool) -> None:
         print_line(f"purged the history of {', '.join(purged) or 'no node'}")
         for name, problem in problems.items():
             print_line(f"{name} was not purged: {problem}", err=True)
+    if status.report is not None and status.report.backup_log is not None:
+        print_line(
+            "warning: the continuous backup still holds the deleted data, until retention has deleted all full backups "
+            "from before now",
+            err=True,
+        )
     sys.exit(1 if problems else 0)
 
 

@@ -271,6 +271,8 @@ class LocalRun(Run):
             f"cannot reach {peer}: {_explained(reason)}" for peer, reason in self._server.missing_peers().items()
         )
         if not self._listening.is_set():
+            if self._server.is_restoring:
+                return "it is still restoring from backup_to; check that the location answers, or raise timeout"
             if self._join is not None or missing:
                 return missing or f"no node answered at the join address {self._join}"
             return "it is still opening its data directory, which needs the other members if the log is damaged"

@@ -31,6 +31,7 @@ EXAMPLES_WITHOUT_A_DEFAULT |= {
     "tls_ca",
     "backup_to",
     "backup_key_file",
+    "backup_log_ms",
     "notify_keyspace_events",
 }
 

@@ -14,6 +14,7 @@ from raftkv.backup import known_hosts
 from raftkv.client import raw_replies
 from raftkv.codec import peer_messages, resp, wal_record
 from raftkv.codec.frames import FrameDecoder
+from raftkv.continuous import pieces
 from raftkv.history import protocol as history_protocol
 from raftkv.kv import command_loop
 from raftkv.kv.acl import rules as acl_rules
@@ -197,6 +198,12 @@ def bad_base64_is_not_caught(patch: pytest.MonkeyPatch) -> None:
 def backup_pages_are_not_validated(patch: pytest.MonkeyPatch) -> None:
     """Any MessagePack value is accepted as a page of a backup."""
     patch.setattr(backups, "decode_page", msgspec.msgpack.decode)
+
+
+@plant("malformed-input", by=Fuzzing("backup_logs"))
+def pieces_are_not_compared_with_their_names(patch: pytest.MonkeyPatch) -> None:
+    """A piece of a continuous backup may hold any entries."""
+    patch.setattr(pieces, "_fits", lambda piece, content: True)
 
 
 @plant("malformed-input", by=Fuzzing("written"))

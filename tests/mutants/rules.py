@@ -224,6 +224,12 @@ RULES: dict[str, str] = {
     "backup-retention": "retention deletes neither the last good backup nor anything that is not its own",
     "restore-asks": "a restored node does not serve beside a working cluster, or another restored node",
     "restore-jumps": "a restored cluster repeats no revision or token, and honours none from before",
+    "log-branches": "a continuous backup is continued and restored only along the cluster's own newest past",
+    "log-complete": "a restore reaches what the leader reports as backed up, or says that it does not",
+    "log-retention": "no piece is deleted that a kept backup or a later piece needs",
+    "log-descent": "a restore never chooses among unrelated or forked clusters",
+    "log-nonces": "no two pieces are encrypted with the same key and nonce",
+    "restore-if-empty": "a node starts empty only if its location exists and holds no backup",
     # History
     "history-verified": "a past state is served only if it has the digest that the cluster had",
     "rewind-keeps-later": "a rewind loses no later write that its preview did not count",

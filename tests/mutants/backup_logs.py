@@ -1,0 +1,123 @@
+"""Mutants of the continuous backup and the automatic restore."""
+
+from msgspec.structs import replace
+
+from raftkv.backup.location import LocalDirectory
+from raftkv.continuous import branch, plan, replay, requests, retention
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.log import Log, directory_of
+from raftkv.continuous.pieces import Piece, PieceCodec
+from raftkv.errors import BackupError
+from tests.continuous import test_descent, test_pieces, test_plans, test_restore_if_empty
+from tests.continuous.test_random_histories import run_history
+from tests.mutants.directories import InTempDirectory
+from tests.mutants.mutant import Checks
+from tests.mutants.registry import plant
+
+
+def random_histories():
+    for seed in range(30):
+        try:
+            run_history(seed)
+        except BackupError as error:
+            raise AssertionError(f"seed {seed}: {error}") from error
+
+
+_HISTORIES = Checks((random_histories,))
+
+
+@plant("log-branches", by=_HISTORIES)
+def a_leader_continues_a_piece_of_another_past(patch):
+    """A new leader does not compare the digest of the piece that it continues."""
+    patch.setattr(branch, "_confirmed", lambda entries, index, digest: entries.point(index))
+
+
+@plant("log-branches", by=_HISTORIES)
+def pieces_are_linked_by_their_indexes(patch):
+    """A restore takes any piece that ends at the right entry, also a torn one."""
+    patch.setattr(
+        plan, "_parent_of", lambda piece, older: next((one for one in older if one.last == piece.after), None)
+    )
+
+
+@plant("log-branches", by=_HISTORIES)
+def the_highest_index_is_the_newest(patch):
+    """After directories were put back, a restore returns the abandoned past."""
+    patch.setattr(Piece, "order", property(lambda piece: (piece.last, piece.clock_ms)))
+    patch.setattr(plan, "_order_of", lambda base, offset_ms: (base.index, base.clock_ms or base.created_ms))
+
+
+@plant("log-branches", by=_HISTORIES)
+def any_full_backup_is_a_base(patch):
+    """A replay begins at a full backup of an abandoned past."""
+    patch.setattr(plan, "_leads_through", lambda log, piece, base, whole: True)
+
+
+@plant("log-complete", by=_HISTORIES)
+def a_gap_gets_no_full_backup(patch):
+    """The leader counts pieces to which no full backup leads."""
+    patch.setattr(requests.Audit, "_gap", lambda audit, log: "")
+
+
+@plant("log-complete", by=_HISTORIES)
+def damaged_last_pieces_are_skipped(patch):
+    """A restore silently ends at the newest intact piece."""
+    patch.setattr(plan, "_check_skipped", lambda skipped, reached, warn: None)
+
+
+@plant("log-complete", by=_HISTORIES)
+def a_full_backup_after_the_log_is_ignored(patch):
+    """A restore misses the backups of a leader that has no log."""
+    patch.setattr(plan, "_plan_after", lambda log, tip, *_: plan.follow_parents(log, tip, plan.Place(tip.last)))
+
+
+@plant("log-complete", by=Checks((test_plans.test_a_replay_with_another_digest_is_refused,)))
+def pieces_are_replayed_without_digests(patch):
+    """A restore does not compare the digests."""
+    apply = replay.apply_up_to
+    patch.setattr(replay, "apply_up_to", lambda machine, one, place: apply(machine, replace(one, digest=b""), place))
+
+
+@plant("log-retention", by=Checks((test_plans.test_every_moment_since_the_oldest_full_backup_is_restored,)))
+def pieces_before_the_newest_backup_are_deleted(patch):
+    """The older full backups lose their pieces."""
+
+    def prune(log):
+        log.bases = log.bases[:1]
+        retention.prune_pieces(log)
+
+    patch.setattr(requests, "prune_pieces", prune)
+
+
+@plant("log-retention", by=Checks((test_plans.test_a_failed_upload_is_deleted_only_if_it_is_torn,)))
+def every_failed_upload_is_deleted(patch):
+    """A complete piece is deleted, although another leader may have continued it."""
+    patch.setattr(Log, "_delete_if_torn", lambda log, piece: directory_of(piece, log.location).delete(str(piece)))
+
+
+@plant("log-descent", by=Checks((test_descent.test_unrelated_clusters_are_refused,)))
+def the_newest_cluster_is_restored(patch):
+    """A restore chooses among unrelated clusters."""
+    ends = Catalog.ends
+    patch.setattr(Catalog, "ends", lambda catalog: ends(catalog)[-1:])
+
+
+@plant("log-descent", by=Checks((test_descent.test_an_ancestor_that_wrote_on_is_refused_and_kept,)))
+def an_heir_replaces_an_ancestor_that_wrote_on(patch):
+    """The later writes of an ancestor are ignored, and deleted."""
+    patch.setattr(Log, "has_grown_since", lambda log, then: False)
+
+
+@plant("log-nonces", by=Checks((test_pieces.test_no_nonce_is_used_twice_with_one_key,)))
+def pieces_share_a_nonce(patch):
+    """Each piece is encrypted as the first."""
+    patch.setattr(PieceCodec, "_count", property(lambda codec: 1, lambda codec, count: None), raising=False)
+
+
+_MISSING = test_restore_if_empty.test_a_location_that_does_not_exist_is_refused
+
+
+@plant("restore-if-empty", by=Checks((InTempDirectory(_MISSING.__name__, _MISSING),)))
+def a_missing_location_counts_as_empty(patch):
+    """A node with a mistyped or unmounted destination starts empty."""
+    patch.setattr(LocalDirectory, "exists", lambda directory: True)
