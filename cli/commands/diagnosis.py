@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 
 import click
 import msgspec
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.backup_lag import backup_summary
 from raftkv.admin.diagnosis.checks import Finding
 from raftkv.admin.diagnosis.doctor import examine
 from raftkv.admin.diagnosis.health import health_of
+from raftkv.admin.sharding.groups import find_groups
+from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
@@ -72,6 +76,8 @@ def doctor(admin: Admin, timeout: float, strict: bool, as_json: bool) -> None:
         print_json({"checks": list(found), "findings": rows})
     else:
         _print(found)
+        if found.get("backups") == []:
+            _print_possible_loss(admin, timeout)
     sys.exit(int(any(strict or one.severity == "error" for findings in found.values() for one in findings)))
 
 
@@ -82,3 +88,14 @@ def _print(found: dict[str, list[Finding]]) -> None:
         for finding in findings:
             print_paragraph(f"{finding.severity:<9}{name}: {finding.problem}", indent=11)
             print_paragraph(f"         next step: {finding.next_step}", indent=11)
+
+
+def _print_possible_loss(admin: Admin, timeout_s: float) -> None:
+    with suppress(RaftkvError):  # the findings are complete without it
+        known = admin.status(timeout_s=timeout_s)
+        if known.report is None or known.report.backup_log is None:
+            return
+        groups = {f"group {one.name}: ": one.status for one in find_groups(admin, known, timeout_s=timeout_s)}
+        for prefix, status in (groups if known.shards else {"": known}).items():
+            if status is not None and (summary := backup_summary(admin, status)):
+                print_paragraph(f"note     backups: {prefix}{summary}", indent=11)

@@ -11,9 +11,9 @@ import click
 from msgspec.structs import asdict
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.backup_lag import backup_summary
 from raftkv.admin.diagnosis.checks import history_summary, trouble_of
 from raftkv.admin.diagnosis.survey import files_lost, full_nodes
-from raftkv.admin.reporter import Reporter
 from raftkv.admin.sharding.groups import FoundGroup, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
@@ -57,7 +57,7 @@ def status(admin: Admin, watch: bool, interval: float | None, as_json: bool) -> 
         print_json(_document(admin, admin.status()))
     else:
         known = admin.status()
-        _print_cluster(known, find_groups(admin, known), admin.reporter)
+        _print_cluster(known, find_groups(admin, known), admin)
 
 
 def _watch(admin: Admin, interval_s: float, as_json: bool) -> None:
@@ -77,7 +77,7 @@ def _watch(admin: Admin, interval_s: float, as_json: bool) -> None:
             if isinstance(known, str):
                 print_paragraph(known)
             else:
-                _print_cluster(known, groups, admin.reporter)
+                _print_cluster(known, groups, admin)
             click.echo()
         time.sleep(interval_s)
 
@@ -86,9 +86,9 @@ def _document(admin: Admin, known: ClusterStatus) -> object:
     return known if known.shards is None else asdict(known) | {"groups": find_groups(admin, known)}
 
 
-def _print_cluster(known: ClusterStatus, groups: list[FoundGroup], reporter: Reporter) -> None:
+def _print_cluster(known: ClusterStatus, groups: list[FoundGroup], admin: Admin) -> None:
     if known.shards is None:
-        _print(known, f"cluster {known.cluster}", reporter)
+        _print(known, f"cluster {known.cluster}", admin)
         return
     serving = sum(not group.problem for group in groups)
     print_paragraph(f"cluster {known.cluster}  sharded  {serving} of {len(groups)} groups serve")
@@ -98,21 +98,23 @@ def _print_cluster(known: ClusterStatus, groups: list[FoundGroup], reporter: Rep
     for group in groups:
         if group.status is not None:
             click.echo()
-            _print(group.status, f"group {group.name}", reporter)
+            _print(group.status, f"group {group.name}", admin)
 
 
-def _print(known: ClusterStatus, title: str, reporter: Reporter) -> None:
+def _print(known: ClusterStatus, title: str, admin: Admin) -> None:
     version = known.machine_version or "unknown"
     print_paragraph(f"{title}  leader {known.leader or 'none'}  term {known.term}  version {version}")
     print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes], optional=_OPTIONAL)
     if known.report is not None and known.report.history is not None:
         print_paragraph(f"history on {known.report.name}: {history_summary(known.report.history)}")
+    if summary := backup_summary(admin, known):
+        print_paragraph(f"backup: {summary}")
     for name, waiting in known.restored.items():
         print_paragraph(f"{name}: {waiting}")
     for node in known.nodes:
         if node.name in full_nodes(known):
             print_paragraph(f"note: the disk of {node.name} is full or at its quota")
-        if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known, reporter)):
+        if (node.role == "not_admitted" or node.log_uncertain) and (trouble := trouble_of(node, known, admin.reporter)):
             print_paragraph(f"note: {'; '.join(trouble)}")
     if lost := files_lost(known):
         print_paragraph(f"note: {lost}")

@@ -75,3 +75,18 @@ def test_the_page_asks_for_a_login_once_there_are_users(tab, make_cluster):
     cluster.wait("the refusal", lambda: tab.texts("#login-error") != [""])
     log_in("sécret")
     cluster.wait("the names", lambda: tab.texts("td.name") == ["payroll", "payroll"])
+
+
+@pytest.mark.exhaustive
+def test_the_page_shows_the_writes_that_are_not_backed_up(tab, make_cluster, tmp_path):
+    backups = tmp_path / "backups"
+    cluster = make_cluster(1, ("--backup-to", str(backups), "--backup-log-ms", "100"))
+    tab.call("Page.navigate", url=f"http://{cluster.nodes.spec('n1').admin}/")
+    cluster.wait("no lag", lambda: tab.texts("#tiles dd")[-2:] == ["none", "uploads every 100 ms"])
+    backups.rename(tmp_path / "unmounted")
+    backups.touch()
+    cluster.redis("n1").set("key", "value")
+    cluster.wait("the warning", lambda: tab.texts("#health") == ["Backup behind"])
+    assert tab.texts("#tiles .warn")[0].endswith(" s")
+    tab.screenshot(Path(os.environ.get("RAFTKV_SCREENSHOTS", tmp_path)) / "backup-behind.png", "light")
+    assert tab.reported("Runtime.exceptionThrown") == []

@@ -10,6 +10,7 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from raftkv.admin.cluster import MAX_CAUGHT_UP_LAG
+from raftkv.admin.diagnosis.backup_lag import best_log, is_behind, possible_loss, problem_of
 from raftkv.admin.diagnosis.survey import Survey, files_lost, full_nodes
 from raftkv.admin.reporter import Hint, Reporter
 from raftkv.codec.status import ClusterStatus, HistoryReport, Listener, NodeReport, NodeStatus
@@ -320,6 +321,26 @@ def _backups(survey: Survey) -> Iterator[Finding]:
         yield Finding("warning", problem, "set --backup-to on every voter")
     if problem := backup_problem(scheduled.values(), survey.now_s):
         yield Finding("error", problem, "look for backup_failed in the leader's log, and check the destination")
+    yield from _continuous_backup(survey, scheduled)
+
+
+def _continuous_backup(survey: Survey, scheduled: dict[str, NodeReport]) -> Iterator[Finding]:
+    if (log := best_log(scheduled.values(), survey.status.leader)) is None:
+        return
+    others = [name for name, report in scheduled.items() if report.backup_log is None and name in survey.status.voters]
+    if others:
+        problem = f"the continuous backup pauses while one of these nodes leads: {', '.join(others)}"
+        yield Finding("warning", problem, "set --backup-log-ms on every voter")
+    advice = "check the destination, and look for backup_log_failed and backup_failed in the leader's log"
+    if survey.status.leader is None:
+        advice = "only a leader uploads, so restore the quorum"
+    elif survey.status.leader in others:
+        advice = f"restart {survey.status.leader} with --backup-log-ms"
+    if is_behind(log):
+        cause = f"; {problem_of(log)}" if log.problem else ""
+        yield Finding("error", f"the continuous backup is behind: {possible_loss(log)}{cause}", advice)
+    elif log.problem:
+        yield Finding("warning", f"the continuous backup has a problem: {problem_of(log)}", advice)
 
 
 def backup_problem(scheduled: Collection[NodeReport], now_s: float) -> str:

@@ -86,12 +86,22 @@ def cluster_errors(groups: list[FoundGroup], reporter: Reporter) -> Iterator[Fin
             )
             yield Finding("error", f"group {view.group} does not hear from {', '.join(silent)}", advice)
     yield from _disagreements(views, reporter)
+    yield from _without_continuous_backup(serving)
     lacks = {name: _lack_of_backups(status) for name, status in serving.items()}
     if any(lack == "" for lack in lacks.values()):
         for group in groups:
             if lack := lacks.get(group.name):
                 advice = "give its nodes the other groups' backup settings, and look for backup_failed in their logs"
                 yield Finding("error", f"{group.title} has no fresh backup, unlike other groups: {lack}", advice)
+
+
+def _without_continuous_backup(serving: dict[str, ClusterStatus]) -> Iterator[Finding]:
+    reports = {name: status.report for name, status in serving.items() if status.report is not None}
+    if any(report.backup_log for report in reports.values()):
+        for name, report in reports.items():
+            if report.backup_interval_ms and report.backup_log is None:
+                problem = f"group {name} has no continuous backup, unlike other groups"
+                yield Finding("warning", problem, "set --backup-log-ms on all its nodes")
 
 
 def _disagreements(views: list[ShardStatus], reporter: Reporter) -> Iterator[Finding]:

@@ -7,6 +7,7 @@ const TIMEOUT_MS = 3000;
 const MIN_SPAN_MS = 60e3;
 const MAX_SPAN_MS = 300e3;
 const COLORS = 5;
+const BACKUP_MARGIN_MS = 10e3; // as in raftkv doctor
 
 const THROUGHPUT = [
   { key: "reads_per_s", label: "Reads", color: "c0" },
@@ -81,7 +82,16 @@ function healthOf({ status, voters, voters_counting, failures_tolerated }) {
   if (status.nodes.some((node) => node.disk_full)) return ["Disk full", "bad"];
   if (groups.some((group) => groupHealth(group)[1] !== "good")) return ["Degraded", "warn"];
   const normal = status.nodes.every((node) => node.role === "leader" || node.role === "follower");
-  return normal && voters_counting === voters ? ["Healthy", "good"] : ["Degraded", "warn"];
+  if (!normal || voters_counting !== voters) return ["Degraded", "warn"];
+  return isBehind(status.report?.backup_log) ? ["Backup behind", "warn"] : ["Healthy", "good"];
+}
+
+const isBehind = (log) => Boolean(log) && log.lag_ms > 2 * log.interval_ms + BACKUP_MARGIN_MS;
+
+function backupTile(log) {
+  const troubled = isBehind(log) || log.problem;
+  const value = element("span", troubled ? "warn" : "", log.lag_ms ? duration(log.lag_ms) : "none");
+  return ["Writes not backed up", value, troubled ? "run raftkv doctor" : `uploads every ${duration(log.interval_ms)}`];
 }
 
 function groupHealth({ serving, leader, same_users, nodes }) {
@@ -124,6 +134,7 @@ function showTiles(overview) {
     ["State and log", disk ? bytes(disk.store_bytes + log_bytes) : "–", disk ? `${bytes(disk.free_bytes)} free` : ""],
     ["Keys", whole(keys), quota ? `${Math.floor((100 * used) / quota)}% of ${bytes(quota)} quota` : "no quota"],
   ];
+  if (status.report?.backup_log) tiles.push(backupTile(status.report.backup_log));
   const tile = ([title, value, note]) =>
     element("div", "", element("dt", "", title), element("dd", "value", value), element("dd", "note", note));
   update(byId("tiles"), ...tiles.map(tile));
