@@ -13,6 +13,8 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
+  # For a continuous backup, write RAFTKV_BACKUP_TO, RAFTKV_BACKUP_LOG_MS=1s and the store's credentials to this file.
+  # env_file: backup.env
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

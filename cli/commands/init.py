@@ -16,9 +16,10 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from raftkv.backup.location import check_location
 from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address
+from raftkv.server.settings import Address, Tuning, user_fields
 from raftkv.text.files import read_bytes
 from raftkv.text.terminal import CONTROLS
 from raftkv_cli.commands.init_plan import (
@@ -32,11 +33,13 @@ from raftkv_cli.commands.init_plan import (
 )
 from raftkv_cli.commands.tls import days_option, directory_argument, listed, quoted
 from raftkv_cli.config.options import AddressType, NameType, warn_of_ignored
+from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType
 from raftkv_cli.hints import shell_word
 
 _SHARED_FILES: Final = ("ca.crt", "secret", "password")
 """The files of which every node gets a copy."""
 _LOCAL_HOSTS: Final = (LOOPBACK, "localhost", "::1")
+_LOG_SETTING: Final = next(one.about for one in user_fields(Tuning) if one.name == "backup_log_ms")
 
 
 def _toml(comment: str, settings: Mapping[str, object], members: Sequence[PlannedNode] = ()) -> bytes:
@@ -68,6 +71,19 @@ def _node_settings(
     }
     settings |= {key: value for key, value in written.common.items() if key not in settings}
     return _toml("For `raftkv node --config`. Paths are relative to this file.", settings, () if join else nodes)
+
+
+def _backup_settings(backup_to: str | None, log_ms: int | None, *, joins: bool) -> dict[str, object]:
+    if backup_to is None and log_ms is None:
+        return {}
+    if joins:
+        raise InvalidSettings("with --join, the nodes get the others' backup settings; omit the backup options")
+    if backup_to is None:
+        raise InvalidSettings("--backup-log-ms needs --backup-to")
+    check_location(backup_to, what="--backup-to")
+    if CONTROLS.search(backup_to) or not ("://" in backup_to or backup_to.startswith(("/", "~"))):
+        raise InvalidSettings("--backup-to must be a URL or an absolute path, so that all nodes use one place")
+    return {"backup_to": backup_to, "backup_log_ms": log_ms}
 
 
 @click.command()
@@ -103,6 +119,16 @@ def _node_settings(
     help="Another name or address that these nodes' certificates cover, such as a load balancer's or *.example.com. "
     "Can be repeated.",
 )
+@click.option(
+    "--backup-to",
+    type=PathOrUrlType(),
+    help="Write scheduled backups to this URL or absolute path, which all nodes must reach.",
+)
+@click.option(
+    "--backup-log-ms",
+    type=Milliseconds(_LOG_SETTING.minimum, _LOG_SETTING.maximum),
+    help="Also upload new writes there at this interval, such as 1s.",
+)
 @days_option
 def init(
     directory: Path,
@@ -112,6 +138,8 @@ def init(
     cluster_name: str | None,
     join: Address | None,
     aliases: tuple[str, ...],
+    backup_to: str | None,
+    backup_log_ms: int | None,
     days: int,
 ) -> None:
     """Write the settings and credentials of a secure cluster.
@@ -127,6 +155,7 @@ def init(
     from raftkv.tls import authority
 
     warn_of_ignored("cluster_name", "data_dir", "join")
+    backup = _backup_settings(backup_to, backup_log_ms, joins=join is not None)
     written = Written() if join is None else read_written(directory)
     nodes = plan_nodes(listed(first, more, option="--node"), written.nodes)
     if cluster_name is not None and written.common.setdefault("cluster_name", cluster_name) != cluster_name:
@@ -151,6 +180,7 @@ def init(
     else:
         ca, files = authority.load_authority(directory), {}
         shared = {name: read_bytes(directory / name, what="the cluster's file") for name in _SHARED_FILES}
+    written.common |= backup  # not in client.toml, because the URL may hold a password
     for node in nodes:
         own = authority.issue(ca, node.name, [node.client.host, *aliases, "localhost", LOOPBACK], days).files("node")
         own["raftkv.toml"] = _node_settings(node, nodes, data_dir, written, join)

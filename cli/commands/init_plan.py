@@ -98,6 +98,9 @@ def read_written(directory: Path) -> Written:
             written.common[key] = value
     if "backup_key_file" not in written.common and any("backup_key_file" in one for one in documents):
         written.common.pop("backup_to", None)  # a new leader would write its backups unencrypted
+    if "backup_to" not in written.common:
+        written.common.pop("backup_log_ms", None)
+    written.common.pop("restore_if_empty", None)  # a node that joins refuses it
     return written
 
 

@@ -52,6 +52,12 @@ def test_the_chart_is_a_dependency_under_a_name_of_its_own(tmp_path):
     assert list(yaml.safe_load_all(as_dependency)) == list(yaml.safe_load_all(as_release))
 
 
+def test_the_backup_is_continuous_only_on_request():
+    assert "RAFTKV_BACKUP_LOG_MS" not in render(*EVERYTHING)
+    [node] = objects(*EVERYTHING, "--set=backup.log=1s")["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "RAFTKV_BACKUP_LOG_MS", "value": "1s"} in node["env"]
+
+
 def test_a_disabled_chart_creates_nothing():
     """That holds without a `condition` too."""
     assert objects(*EVERYTHING, "--set=enabled=false") == {}
@@ -59,7 +65,7 @@ def test_a_disabled_chart_creates_nothing():
 
 def test_the_values_of_an_older_chart_give_the_same_objects():
     """After `helm upgrade --reuse-values`, the newer values are missing."""
-    newer = ["enabled", "fullnameOverride", *POD_VALUES, "affinity", "podAnnotations"]
+    newer = ["enabled", "fullnameOverride", *POD_VALUES, "affinity", "podAnnotations", "backup.log"]
     assert render(*(f"--set={name}=null" for name in newer)) == render()
 
 
@@ -146,6 +152,7 @@ def test_the_alerts_are_the_shipped_ones_for_the_scraped_job():
         "replicas=2",
         "replicaCount=5",
         "backup.to=/backups",
+        "backup.log=1s",
         "initialClusterState=old",
         "fullnameOverride=My_Store",
         "terminationGracePeriodSeconds=0",

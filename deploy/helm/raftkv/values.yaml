@@ -51,6 +51,8 @@ backup:
   to: ""
   every: 1h
   keep: 24
+  # Also upload new writes at this interval, such as 1s. Losing all volumes then costs about that much.
+  log: ""
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   credentialsSecret: ""
   # A Secret whose key `passphrase` encrypts the backups.

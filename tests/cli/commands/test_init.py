@@ -173,9 +173,32 @@ def test_an_added_node_never_gets_the_backup_destination_without_the_key(tmp_pat
     assert run("init", tmp_path, "--node", "n1=10.0.0.1", "n2=10.0.0.2").exit_code == 0
     for name, key in zip(("n1", "n2"), keys, strict=True):
         file = tmp_path / name / "raftkv.toml"
-        file.write_text(f'backup_to = "/backups"\nbackup_key_file = "{key}"\n{file.read_text()}')
+        file.write_text(f'backup_to = "/backups"\nbackup_log_ms = 1000\nbackup_key_file = "{key}"\n{file.read_text()}')
     assert run("init", tmp_path, "--join", "10.0.0.1:7101", "--node", "n3=10.0.0.3").exit_code == 0
     assert tuple(map(settings_of(tmp_path, "n3").get, ("backup_to", "backup_key_file"))) == expected
+    assert ("backup_log_ms" in settings_of(tmp_path, "n3")) == ("backup_to" in settings_of(tmp_path, "n3"))
+
+
+def test_the_backup_options_reach_every_node_and_no_client(tmp_path):
+    options = "--backup-to", tmp_path / "backups", "--backup-log-ms", "1s"
+    assert run("init", tmp_path, "--node", "n1=10.0.0.1", *options).exit_code == 0
+    assert run("init", tmp_path, "--node", "n2=10.0.0.2", "--join", "10.0.0.1:7101", *options).exit_code == 2
+    first = tmp_path / "n1" / "raftkv.toml"
+    first.write_text(f"restore_if_empty = true\n{first.read_text()}")
+    assert run("init", tmp_path, "--node", "n2=10.0.0.2", "--join", "10.0.0.1:7101").exit_code == 0
+    for name in ("n1", "n2"):
+        settings = settings_of(tmp_path, name)
+        assert (settings["backup_to"], settings["backup_log_ms"]) == (str(tmp_path / "backups"), 1000)
+    assert "restore_if_empty" not in settings_of(tmp_path, "n2")
+    assert "backup" not in (tmp_path / "client.toml").read_text()
+
+
+@pytest.mark.parametrize(
+    "options", ["--backup-log-ms 1s", "--backup-to relative", "--backup-to s3://", "--backup-to /b --backup-log-ms 1"]
+)
+def test_unusable_backup_options_write_nothing(tmp_path, options):
+    assert run("init", tmp_path, "--node", "n1=10.0.0.1", *options.split()).exit_code == 2
+    assert contents(tmp_path) == {}
 
 
 def test_every_certificate_covers_the_aliases(tmp_path):

@@ -50,6 +50,10 @@ app.kubernetes.io/name: {{ include "raftkv.fullname" . | quote }}
   {{- if .to }}
     {{- $env = merge $env (dict "RAFTKV_BACKUP_TO" .to "RAFTKV_BACKUP_EVERY_MS" .every "RAFTKV_BACKUP_KEEP" .keep) }}
   {{- end }}
+  {{- if .log }}
+    {{- $_ := required "backup.log needs backup.to" .to }}
+    {{- $_ := set $env "RAFTKV_BACKUP_LOG_MS" .log }}
+  {{- end }}
   {{- if .passphraseSecret }}
     {{- $_ := set $env "RAFTKV_BACKUP_KEY_FILE" "/etc/raftkv-backup/passphrase" }}
   {{- end }}
