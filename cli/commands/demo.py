@@ -1,12 +1,15 @@
 """`raftkv demo`: three local nodes lose their leader and a state store under load, but no acknowledged write. Then a
-FLUSHALL is undone. Last, a worker is killed, and its task finishes elsewhere, once.
+FLUSHALL is undone. A worker is killed, and its task finishes elsewhere, once. Last, every node loses its directory, and
+the data comes back from the continuous backup.
 
 Every figure shown is measured in the run. The exit code is 0 only if all checks pass.
 """
 
 from __future__ import annotations
 
+import os
 import shutil
+import subprocess
 import sys
 import tempfile
 import time
@@ -25,10 +28,11 @@ from raftkv.admin.rewind.plan import carry_out, fetch_plan
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import RaftkvError, ReplyError
+from raftkv.errors import BackupError, RaftkvError, ReplyError
 from raftkv.history.protocol import ListWrites, Place, PlanUndo, Write
 from raftkv.storage.state.binding import require_rocksdb
 from raftkv.tasks import Tasks
+from raftkv_cli.config.options import PREFIX
 from raftkv_cli.devcluster import demo_worker
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from raftkv_cli.devcluster.writers import Writers
@@ -44,6 +48,7 @@ COMPACT_ENTRIES = 400
 """Small enough that the log is compacted during the run, so that a node without state needs a snapshot."""
 NODE_OPTIONS = ("--compact-entries", str(COMPACT_ENTRIES), "--log-format", "json")
 VERIFY_BATCH = 500
+LAST_KEY = "demo:last"
 
 
 @dataclass(frozen=True)
@@ -60,6 +65,7 @@ class Demo:
     """The state of a running demo: its nodes and the results so far."""
 
     nodes: Nodes
+    backups: Path
     quiet: bool
     findings: list[Finding] = field(default_factory=list)
 
@@ -86,18 +92,20 @@ def demo(as_json: bool) -> None:
     """Show a local cluster surviving failures under load.
 
     Starts three nodes in a temporary directory, kills the leader, deletes a follower's state store, and verifies every
-    acknowledged write. Then sends FLUSHALL and puts every key back. Last, kills a worker in the middle of a task, which
-    another worker finishes. Takes less than a minute. Exits with 1 if a check fails.
+    acknowledged write. Then sends FLUSHALL and puts every key back. Kills a worker in the middle of a task, which
+    another worker finishes. Last, deletes every node's directory, and restores the data from the continuous backup.
+    Takes less than a minute. Exits with 1 if a check fails.
     """
     require_rocksdb()
     directory = Path(tempfile.mkdtemp(prefix="raftkv-demo-"))
-    nodes = Nodes(plan(directory, Ports.free(3), NODE_OPTIONS))
-    state = Demo(nodes, quiet=as_json)
+    backups = directory / "backups"
+    nodes = Nodes(plan(directory, Ports.free(3), (*NODE_OPTIONS, "--backup-to", str(backups), "--backup-log-ms", "1s")))
+    state = Demo(nodes, backups, quiet=as_json)
     began = time.monotonic()
     try:
         with nodes:
             run_demo(state)
-    except (WaitTimeout, TimeoutError, Unreachable, RaftkvError) as error:
+    except (WaitTimeout, TimeoutError, subprocess.TimeoutExpired, Unreachable, RaftkvError) as error:
         state.found("the demonstration", f"did not finish: {error}", False)
     except KeyboardInterrupt:
         shutil.rmtree(directory)
@@ -133,6 +141,7 @@ def run_demo(state: Demo) -> None:
     _check_every_write(state, writers)
     _undo_flushall(state, writers)
     _kill_worker(state)
+    _lose_all_directories(state, writers)
     codes = state.nodes.stop()
     ended = ", ".join(f"{name} exit code {code}" for name, code in codes.items())
     state.found("nodes asked to stop", ended, not any(codes.values()))
@@ -317,6 +326,63 @@ def _kill_worker(state: Demo) -> None:
         f"attempt {attempt}; the counter is {commits}",
         attempt > 1 and commits == 1,
     )
+
+
+def _lose_all_directories(state: Demo, writers: Writers) -> None:
+    delay_s = _write_and_await_upload(state)
+    state.announce(
+        f"a last write is in the continuous backup after {delay_s:.1f} s; all nodes are killed, and their directories deleted"
+    )
+    for spec in state.nodes.specs:
+        state.nodes.running[spec.name].kill()
+        shutil.rmtree(spec.data_dir)
+    began = time.monotonic()
+    _restore_first_node(state)
+    for spec in state.nodes.specs:
+        state.nodes.start(spec.name)
+
+    def has_all_voters() -> bool:
+        status = _status(state)
+        return status is not None and len(status.counting_voters) == len(state.nodes.specs)
+
+    wait_until("the other nodes to join", has_all_voters, STEP_SECONDS)
+    _wait_for_equal_digests(state)
+    seconds = time.monotonic() - began
+    count, missing, wrong = _read_back(state, writers)
+    with Client(f"raftkv://{state.servers}") as client:
+        has_last = bool(client.exists(LAST_KEY))
+    state.found(
+        "all directories deleted",
+        f"`backup restore` brought back {count - missing - wrong:,} of {count:,} keys "
+        f"{'and' if has_last else 'but not'} the last write in {seconds:.1f} s",
+        has_last and not (missing or wrong),
+    )
+
+
+def _write_and_await_upload(state: Demo) -> float:
+    """Write `LAST_KEY`, and return the seconds until the leader reports that it is backed up."""
+    with Client(f"raftkv://{state.servers}") as client:
+        client.set(LAST_KEY, "written")
+    written = time.monotonic()
+    admin = Admin(state.servers)
+    index = max(node.committed or 0 for node in admin.leader_status().nodes)
+
+    def is_uploaded() -> bool:
+        report = admin.best_status()[0].report
+        return report is not None and report.backup_log is not None and report.backup_log.index >= index
+
+    wait_until("the last write to be backed up", is_uploaded, STEP_SECONDS)
+    return time.monotonic() - written
+
+
+def _restore_first_node(state: Demo) -> None:
+    first = state.nodes.specs[0]
+    command = [sys.executable, "-m", "raftkv_cli", "backup", "restore", str(state.backups)]
+    command += ["--data-dir", first.data_dir, "--name", first.name, "--peer", first.peer]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=STEP_SECONDS, check=False)
+    if done.returncode:
+        raise BackupError(done.stderr.strip())
 
 
 def _print_findings(findings: list[Finding], ok: bool, seconds: float) -> None:
