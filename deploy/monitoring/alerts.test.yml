@@ -310,6 +310,47 @@ tests:
           - {labels: '{alertname="RaftkvBackupStale"}', value: 1}
           - {labels: '{alertname="RaftkvTasksNotClaimed"}', value: 1}
 
+  - name: continuous backups
+    interval: 1m
+    input_series:
+      - series: 'raftkv_is_leader{job="hung", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_backup_log_lag_seconds{job="hung", instance="n1"}'
+        values: 0+60x30
+      - series: 'raftkv_backup_log_lag_seconds{job="hung", instance="n2"}'
+        values: 0x30
+      - series: 'raftkv_backup_log_interval_seconds{job="hung", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="old leader", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_backup_log_lag_seconds{job="old leader", instance="n2"}'
+        values: 0+60x30
+      - series: 'raftkv_backup_log_interval_seconds{job="old leader", instance="n2"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="idle with a partitioned follower", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_backup_log_lag_seconds{job="idle with a partitioned follower", instance="n1"}'
+        values: 0x30
+      - series: 'raftkv_backup_log_lag_seconds{job="idle with a partitioned follower", instance="n2"}'
+        values: 0+60x30
+      - series: 'raftkv_backup_log_interval_seconds{job="idle with a partitioned follower", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_is_leader{job="long interval", instance="n1"}'
+        values: 1x30
+      - series: 'raftkv_backup_log_lag_seconds{job="long interval", instance="n1"}'
+        values: 500x30
+      - series: 'raftkv_backup_log_interval_seconds{job="long interval", instance="n1"}'
+        values: 600x30
+      - series: 'raftkv_backup_log_problem{job="forked", instance="n1"}'
+        values: 1x30
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftkvBackupBehind", job="hung"}', value: 1}
+          - {labels: '{alertname="RaftkvBackupBehind", job="old leader"}', value: 1}
+          - {labels: '{alertname="RaftkvBackupProblem", job="forked"}', value: 1}
+
   - name: a group is suspended, with other users and an old backup
     interval: 1m
     input_series:

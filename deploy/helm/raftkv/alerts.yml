@@ -241,6 +241,27 @@ groups:
           summary: "The last scheduled backup is older than two intervals"
           description: "Look for the cause in the nodes' logs."
 
+      # The leader's lag counts. The followers stand in for a leader that uploads nothing. An idle cluster has no lag.
+      - alert: RaftkvBackupBehind
+        expr: >-
+          (
+            max by (job, group) (raftkv_backup_log_lag_seconds and on (job, instance) raftkv_is_leader == 1)
+            or max by (job, group) (raftkv_backup_log_lag_seconds)
+          ) > 2 * max by (job, group) (raftkv_backup_log_interval_seconds) + 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Losing all machines of {{ $labels.job }} would lose the writes of the last {{ $value | humanizeDuration }}"
+          description: "The continuous backup is behind. Run raftkv doctor for the cause."
+
+      - alert: RaftkvBackupProblem
+        expr: max by (job, group) (raftkv_backup_log_problem) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup of {{ $labels.job }} fails, or a restore would refuse its location"
+          description: "Run raftkv doctor for the cause."
+
       # Such a leader has no backup metrics, so RaftkvBackupStale cannot fire for its group.
       - alert: RaftkvGroupNotBackedUp
         expr: >-
