@@ -191,7 +191,9 @@ class BlockingObject(Replicated, BlockingOperations):
         self._key = encode(name)
 
     def using(self, transaction: Transaction[Any] | DeferredWrites) -> Self:
-        """Return a view of this object whose reads and writes belong to `transaction`::
+        """Return a view of this object whose reads and writes belong to `transaction`.
+
+        For example::
 
             client.transact(lambda t: done.using(t).set(key, todo.using(t).pop(key)))
 

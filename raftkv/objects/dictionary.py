@@ -26,7 +26,7 @@ from functools import partial
 from hashlib import sha256
 from time import monotonic, sleep
 from types import MappingProxyType, TracebackType
-from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeAlias, TypeVar, cast, overload
 
 from raftkv.client.channel import at_owner, settings_of
 from raftkv.client.command import AnyCommand, Command, Kind, encode
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
 Items = Mapping[Any, Value] | Iterable[tuple[Any, Value]]
-Storable = dict[Any, Any] | list[Any] | Value
+Storable: TypeAlias = dict[Any, Any] | list[Any] | Value
 """A value, or a dict or list that converts to the value type."""
 
 MISSING: Final[Any] = object()

@@ -8,12 +8,12 @@ from raftkv import aio
 
 URL = os.environ["SAMPLE_URL"]
 tasks = raftkv.Tasks(URL)
-items = raftkv.ReplicatedDict(URL, "items")
+items = raftkv.ReplicatedDict(URL, "{raftkv}items")
 
 
 @tasks.task(retries=0)
 async def increment(job: raftkv.Job) -> int:
-    return await aio.ReplicatedDict(URL, "items").using(job.writes).modify("n", lambda n: n + 1, 0)
+    return await aio.ReplicatedDict(URL, "{raftkv}items").using(job.writes).modify("n", lambda n: n + 1, 0)
 
 
 @tasks.task(retries=0)

@@ -114,8 +114,8 @@ def _binary_part(value: object, model: Any) -> Unstorable | None:
     for path, part in walk(value):
         if isinstance(part, bytes | bytearray) and part.decode(errors="ignore").encode() != part:
             advice = (
-                f"give {type(model).__name__} the model_config ser_json_bytes='base64' and val_json_bytes='base64', and "
-                "store its existing values again, because that changes how their bytes are read"
+                f"give {type(model).__name__} the model_config ser_json_bytes='base64' and val_json_bytes='base64'; that "
+                "changes how stored bytes are read, so read any existing values before, and store them again after"
             )
             return Unstorable("has bytes that are not UTF-8", advice, path)
     return None
