@@ -1,1 +1,1 @@
-"""The recorders of release 0.7.0. Their imports name its modules."""
+"""The recorders of releases 0.7.0 and 0.7.1. Their imports name those releases' modules."""
