@@ -14,6 +14,7 @@ import signal
 import struct
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -26,6 +27,7 @@ from raftkv.backup.archive import Progress, no_progress
 from raftkv.backup.location import locate, no_warning, redacted
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
+from raftkv.backup.urls import is_s3_or_sftp
 from raftkv.codec.origin import Origin
 from raftkv.errors import BackupError, RaftkvError
 
@@ -48,6 +50,14 @@ class Destination(Struct, frozen=True):
         """Return the backups, in this process. Warns and raises like `locate`."""
         location = locate(self.where, what="the backup destination", warn=warn)
         return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
+
+
+def only_child_reaches(where: str) -> bool:
+    """Return whether this process can no longer reach `where` by itself, because its main thread has ended.
+
+    asyncio then cannot look up names, and the libraries' exit handlers close their connections.
+    """
+    return is_s3_or_sftp(where) and not threading.main_thread().is_alive()
 
 
 def write_frame(pipe: IO[bytes], data: bytes) -> None:

@@ -124,6 +124,11 @@ def _split(link: str) -> SplitResult:
     return parts
 
 
+def is_s3_or_sftp(where: str) -> bool:
+    """Return whether `where` is a URL that another process can open too, given the same environment."""
+    return "://" in where and where.partition("://")[0] in (*_S3, *_SFTP)
+
+
 def open_file_system(url: str, warn: Callable[[str], None]) -> tuple[Any, str]:
     """Return a new file system for the checked `url`, and the path in it. Each file system raises its own errors.
 

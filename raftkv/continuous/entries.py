@@ -39,7 +39,8 @@ class Entries(NamedTuple):
 
     def after(self, start: Point) -> Content | None:
         """Return the content of the piece that follows `start`, or None if the history has a gap there."""
-        records, size = [], 0
+        records: list[Record] = []
+        size = 0
         for record in self._records(start.index):
             if record.index == self.present.index:
                 last = replace(record, clock_ms=self.present.clock_ms, digest=self.present.digest)

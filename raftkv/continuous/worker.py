@@ -2,6 +2,8 @@
 
 A request that hangs is left to its thread, and its child is killed. The next request gets a new thread and a new
 session. If the old upload ends after all, its piece is a side branch.
+
+An embedded node stops after its program's exit handlers. By then it needs a child for its last upload.
 """
 
 from __future__ import annotations
@@ -10,13 +12,15 @@ import os
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
+from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
-from raftkv.backup.child import ChildProcess, become_child, failure_reply, read_frame, write_frame
-from raftkv.continuous.requests import AnyRequest, Request, Session
+from raftkv.backup.child import ChildProcess, become_child, failure_reply, only_child_reaches, read_frame, write_frame
+from raftkv.backup.urls import is_s3_or_sftp
+from raftkv.continuous.requests import AnyRequest, Open, Request, Session
 from raftkv.errors import BackupError, Unavailable
 from raftkv.threads import NodeThread
 
@@ -88,22 +92,34 @@ class Worker:
     def __init__(
         self, where: str, passphrase: bytes | None, timeout_s: float, is_stopping: Callable[[], bool], *, in_child: bool
     ) -> None:
-        self._new_runner = lambda: _Runner(where, passphrase, in_child=in_child)
+        self._where = where
+        self._new_runner = partial(_Runner, where, passphrase)
+        self._opened: Open | None = None
         self._timeout_s = timeout_s
         self._is_stopping = is_stopping
         self._in_child = in_child
         self._limits_s: dict[type, float] = {}
         self._hung: list[_Runner] = []
         # Started in advance, because some Python versions cannot start a thread while the interpreter exits.
-        self._runner: _Runner | None = self._new_runner()
+        self._runner: _Runner | None = self._new_runner(in_child=in_child)
+        self._runner_for_exit = self._new_runner(in_child=True) if is_s3_or_sftp(where) and not in_child else None
 
     def call(self, request: Request[_Result]) -> _Result:
         """Return the result of `request`. Raises `BackupError`, or `Unavailable` if the node is stopping."""
+        if self._is_stopping():
+            raise Unavailable("the node is stopping")
+        if self._is_exiting():
+            self._end_runner()
+            self._runner, self._runner_for_exit, self._in_child = self._runner_for_exit, None, True
+            if self._opened is not None and not isinstance(request, Open):
+                self.call(self._opened)
+        if isinstance(request, Open):
+            self._opened = request
         if self._runner is None:
             self._hung = [runner for runner in self._hung if runner.thread.is_alive()]
             if len(self._hung) >= MAX_HUNG:
                 raise BackupError(f"{MAX_HUNG} requests to the backup destination hang; if it works, restart the node")
-            self._runner = self._new_runner()
+            self._runner = self._new_runner(in_child=self._in_child)
         future: Future[_Result] = Future()
         self._runner.jobs.put((request, future))
         started_s, limit_s = time.monotonic(), self._limits_s.get(type(request), self._timeout_s)
@@ -111,9 +127,11 @@ class Worker:
             if self._is_stopping():
                 self.close()
                 raise Unavailable("the node is stopping")
+            if self._is_exiting():
+                return self.call(request)
             if time.monotonic() - started_s > limit_s:
                 self._hung.append(self._runner)
-                self.close()
+                self._end_runner()
                 self._limits_s[type(request)] = min(2 * limit_s, _MAX_FACTOR * self._timeout_s)
                 raise BackupError(f"the backup destination did not answer within {limit_s:g} s")
         if time.monotonic() - started_s < self._timeout_s / 2:
@@ -122,11 +140,19 @@ class Worker:
 
     def free_memory(self) -> None:
         """End the child process, if there is one. The next request must be `Open`."""
-        if self._in_child:
-            self.close()
+        if self._in_child and not only_child_reaches(self._where):  # it might not get another thread
+            self._end_runner()
 
     def close(self) -> None:
         """End the thread and the child process, without waiting."""
+        self._end_runner()
+        if (spare := self._runner_for_exit) is not None:
+            spare.end()
+
+    def _is_exiting(self) -> bool:
+        return self._runner_for_exit is not None and only_child_reaches(self._where)
+
+    def _end_runner(self) -> None:
         runner, self._runner = self._runner, None
         if runner is not None:
             runner.end()

@@ -105,7 +105,6 @@ class LogUploader:
     async def finish(self) -> None:
         """Upload the rest, within `FINISH_S`. The node has stopped serving clients."""
         self._hurry.set()
-        self._schedule.wake()
         end_s, max_refusals = time.monotonic() + FINISH_S, self._refusals + _LAST_ATTEMPTS
         while self._is_unfinished():
             if time.monotonic() >= end_s or self._refusals >= max_refusals:

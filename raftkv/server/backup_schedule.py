@@ -22,7 +22,7 @@ from typing import Final, Protocol, TypeVar
 
 from msgspec.structs import replace
 
-from raftkv.backup.child import ChildBackupSet, Destination
+from raftkv.backup.child import ChildBackupSet, Destination, only_child_reaches
 from raftkv.backup.manifest import Source
 from raftkv.backup.redaction import redacted_after_login
 from raftkv.backup.retention import BackupSet, name_of
@@ -169,7 +169,7 @@ class BackupSchedule:
     def _open_backups(self) -> Iterator[BackupSet | ChildBackupSet]:
         identity, origin = self._identity, self.on_loop(self._exports.origin)
         destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin)
-        if self.uses_child:
+        if self.uses_child or (self.upkeep is not None and only_child_reaches(self._where)):
             with closing(ChildBackupSet(destination)) as self._child:
                 for warning in self._child.warnings():
                     self._warn_unverified(warning)

@@ -68,6 +68,13 @@ def test_a_location_that_does_not_exist_is_refused(tmp_path):
     assert_refused(tmp_path / "data", tmp_path / "mistyped", "does not exist")
 
 
+def test_an_existing_cluster_is_restored_and_never_starts_empty(tmp_path, backups):
+    with pytest.raises(InvalidSettings):
+        count_run(tmp_path / "a", backups, initial_cluster_state="existing")
+    count_run(tmp_path / "b", backups)
+    assert count_run(tmp_path / "a", backups, initial_cluster_state="existing") == 2
+
+
 def test_a_bucket_that_cannot_be_listed_is_refused(tmp_path, s3):
     s3.deny = lambda method, query: True
     assert_refused(tmp_path / "data", "s3://backups/app", "cannot list")

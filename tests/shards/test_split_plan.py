@@ -9,7 +9,7 @@ from raftkv.admin.sharding.groups import FoundGroup
 from raftkv.admin.sharding.plan import lack_of_backups, lack_of_space
 from raftkv.admin.sharding.usage import Usage
 from raftkv.codec.split_facts import NodeHoldings
-from raftkv.codec.status import ClusterStatus, GroupStatus, NodeReport, ShardStatus
+from raftkv.codec.status import BackupLogReport, ClusterStatus, GroupStatus, NodeReport, ShardStatus
 from raftkv.errors import StorageError
 from raftkv.server.startup.moving import JOINING_PATH, finish_leaving, record_move
 from raftkv.slots import HOME_SLOT, SLOTS
@@ -55,6 +55,12 @@ def test_a_new_node_needs_backups_as_good_as_its_groups(changes, key, setting):
     """The finding names the setting."""
     found = lack_of_backups(replace(REPORT, **changes), NodeHoldings(0, key), [(REPORT, NodeHoldings(0, "key"))])
     assert setting in found if setting else not found
+
+
+def test_a_new_node_needs_the_continuous_backup_of_its_group():
+    logging = replace(REPORT, backup_log=BackupLogReport(1000)), NodeHoldings(0, "")
+    assert "backup_log_ms" in lack_of_backups(REPORT, NodeHoldings(0, ""), [logging])
+    assert not lack_of_backups(*logging, [logging])
 
 
 def serving(name, report, other=None):

@@ -117,6 +117,8 @@ def lack_of_backups(report: NodeReport, holdings: NodeHoldings, voters: list[tup
         return "its backup_key_file has another passphrase" if holdings.backup_key else "it has no backup_key_file"
     if report.backup_interval_ms > (longest := max(one.backup_interval_ms or 0 for one, _ in scheduled)):
         return f"its backup_every_ms is {report.backup_interval_ms}, not {longest}"
+    if report.backup_log is None and all(one.backup_log for one, _ in scheduled):
+        return "without backup_log_ms, the keys that move would no longer be backed up continuously"
     if (kept := report.settings.get("backup_keep", 0)) < (
         fewest := min(one.settings.get("backup_keep", 0) for one, _ in scheduled)
     ):

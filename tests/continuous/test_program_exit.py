@@ -1,0 +1,35 @@
+"""A program that exits without closing its node still uploads its last writes."""
+
+import sys
+
+import pytest
+
+from raftkv.net.loopback import HOST, Ports
+from tests.waiting import run_program
+
+PROGRAM = """
+import sys, time, raftkv
+from raftkv.server import backup_log
+backup_log.FINISH_S = 22  # a busy machine starts the child slowly
+data, peer, url = sys.argv[1:]
+node = raftkv.Node(data, client=None, peer=peer, backup_to=url, backup_log_ms=3_600_000, restore_if_empty=True).start()
+while node.status().report.backup_log.index == 0:
+    time.sleep(0.02)
+print(node.client.incr("runs"))
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("store", ["s3", "sftp"])
+def test_the_last_writes_are_uploaded_while_the_interpreter_exits(tmp_path, request, monkeypatch, store):
+    """Each request to S3 needs a connection and a name lookup here, as after an idle time."""
+    server = request.getfixturevalue(store)
+    url = "s3://backups/app" if store == "s3" else server.url("/")
+    if store == "s3":
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://localhost:{server.server_port}")
+        connector = '{"use_dns_cache": false, "force_close": true, "keepalive_timeout": null}'
+        monkeypatch.setenv("FSSPEC_S3", f'{{"config_kwargs": {{"connector_args": {connector}}}}}')
+    for number in "12":
+        done = run_program([sys.executable, "-c", PROGRAM, tmp_path / number, f"{HOST}:{Ports.free(1).peer[0]}", url])
+        assert "backup_log_incomplete" not in done.stderr
+        assert done.stdout.strip() == number

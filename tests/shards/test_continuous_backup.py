@@ -1,0 +1,33 @@
+"""Each group of a sharded cluster has its own log in one destination."""
+
+import re
+
+import pytest
+
+from tests.shards.commands import document, exported, restore, run
+
+pytestmark = pytest.mark.long
+
+
+def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
+    backups = tmp_path / "backups"
+    cluster = make_sharded(extra=("--backup-to", str(backups), "--backup-log-ms", "50"))
+    child = cluster.split()
+    for group in "home", child:
+        mark = f'"group": "{group}"'
+        cluster.wait("a backup", lambda mark=mark: any(mark in one.read_text() for one in backups.glob("*/*.json")))
+    for key in "abcd":
+        run(cluster.url, "set", key, key)
+    before = exported(cluster.url)
+    for name in "n1", "n2":
+        cluster.wait("the upload", lambda name=name: not cluster.status(name).report.backup_log.lag_ms)
+        cluster.kill(name)
+
+    groups = document(None, "backup", "verify", backups)["groups"]
+    assert {group["source"]["shards"]["group"] for group in groups} == {"home", child}
+    place = "--data-dir", tmp_path / "unused", "--name", "n9", "--peer", "127.0.0.1:1"
+    advice = run(None, "backup", "restore", backups, *place, code=1)
+    assert "different moments" in advice
+    servers = ",".join(restore(cluster, backups, "--log", log) for log in re.findall(r"--log (\S+)", advice))
+    run(servers, "shard", "resume", "--yes")
+    assert exported(servers) == before
