@@ -21,6 +21,7 @@ from raftkv_bench.workloads import (
     collection_costs,
     commands,
     compaction,
+    continuous_backup,
     cpu_cost,
     dict_reads,
     embedded,
@@ -217,6 +218,7 @@ def _stress(long: bool) -> list[Scenario]:
         Scenario(history.TITLE, {Raftkv.name: keeping}, on_request=not long),
         Scenario(rewind.TITLE, {Raftkv.name: partial(rewind.measure, keys=MILLION)}, on_request=not long),
         Scenario(moving.TITLE, {Raftkv.name: partial(moving.measure, few=10_000, many=MILLION)}, on_request=True),
+        *_continuous_backup(),
         Scenario(ageing.TITLE, {Raftkv.name: aged}, on_request=True),
         Scenario(shards.SCALING, {Raftkv.name: partial(shards.scaling, seconds=4, rounds=5)}, on_request=True),
         Scenario(
@@ -226,6 +228,15 @@ def _stress(long: bool) -> list[Scenario]:
             on_request=True,
         ),
     ]
+
+
+def _continuous_backup() -> list[Scenario]:
+    trials = {
+        continuous_backup.LOSS: partial(continuous_backup.loss, runs=20),
+        continuous_backup.COST: partial(continuous_backup.cost, seconds=4.0, rounds=9),
+        continuous_backup.RESTORE: partial(continuous_backup.restore, keys=100_000, pieces=3_600),
+    }
+    return [Scenario(title, {Raftkv.name: trial}, on_request=True) for title, trial in trials.items()]
 
 
 def _details(long: bool) -> list[Scenario]:

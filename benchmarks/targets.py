@@ -16,6 +16,7 @@ from raftkv_bench.tables import REFERENCE, Table, number
 from raftkv_bench.workloads import (
     ageing,
     collection_costs,
+    continuous_backup,
     coordination,
     dict_reads,
     embedded,
@@ -143,6 +144,17 @@ WORKLOAD_TARGETS: Final = (
         for label in (history.rate_label(*load) for load in history.LOADS)
     ),
     Target("history: one key back", Row(history.TITLE, history.RECOVERY), "at most", 30),
+    *(
+        Target(f"continuous backup: {label}", Row(scenario, label), "at most", limit)
+        for scenario, label, limit in (
+            (continuous_backup.LOSS, continuous_backup.WORST_LOSS, 2),
+            (continuous_backup.COST, continuous_backup.cost_label("directory"), 1.1),
+            (continuous_backup.COST, continuous_backup.cost_label("S3"), 1.1),
+            (continuous_backup.RESTORE, continuous_backup.SEQUENTIAL_RATIO, 0.5),
+            (continuous_backup.RESTORE, continuous_backup.MEMORY_RATIO, 1.5),
+            (continuous_backup.RESTORE, continuous_backup.TIME_RATIO, 12),
+        )
+    ),
     Target("moving in: pause with a million keys vs. 10,000", Row(moving.TITLE, moving.PAUSE_RATIO), "at most", 2),
     Target("live import vs. RDB import: CPU time", Row(moving.TITLE, moving.LIVE_RATIO), "at most", 1.5),
     Target("a million keys back, relative to loading them", Row(rewind.TITLE, rewind.RATIO), "at most", 3),

@@ -265,6 +265,20 @@ class Servers(ABC):
                     used[node.name] += sum(_cpu_s(int(pid)) for pid in (thread / "children").read_text().split())
         return used
 
+    def cpu_with_all_children_s(self) -> float:
+        """Return the CPU time of all servers and their children, including those that have ended.
+
+        Raises:
+            NotMeasured: The operating system does not report it.
+        """
+        if not (live := self.cpu_with_children_s()):
+            raise NotMeasured("only Linux reports the CPU time of a server's children")
+        ticks = 0
+        for node in self.nodes:
+            fields = (self._proc_directory(node) / "stat").read_text().rpartition(")")[2].split()
+            ticks += int(fields[13]) + int(fields[14])
+        return sum(live.values()) + ticks / os.sysconf("SC_CLK_TCK")
+
     def pid(self, node: Node) -> int:
         """Return the process id of `node`."""
         return self._processes[node.name].pid
