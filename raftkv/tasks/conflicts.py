@@ -19,6 +19,8 @@ from raftkv.tasks.attempt import RELEASE, Attempt
 
 MAX_RERUNS: Final = 100
 """After this many conflicts of one attempt at one worker, the next one fails it."""
+GIVEN_BACK: Final = [b"OK", b"OK"]
+NO_CONFLICT: Final = [b"OK", None]
 _MAX_COUNTED: Final = 10_000
 _CHECK_HEAD: Final = (b"EVAL", scripts.FAIL_ON_CONFLICT, b"0")
 
@@ -34,11 +36,13 @@ def has_read_check(request: Args) -> bool:
 
 
 def pre_check(attempt: Attempt, request: Args) -> Args | None:
-    """Return the pre-check of `request`, if it gets one. Its reply is OK if it has given the task back."""
+    """Return the pre-check of `request`, if it gets one. Its reply is `GIVEN_BACK` or `NO_CONFLICT`."""
     if not has_read_check(request) or attempt.conflicts >= MAX_RERUNS:
         return None
     read_set = request[8 : 5 + int(request[4])]
-    return (b"EVAL", scripts.RUN_ON_CONFLICT, b"0", *read_set, *scripts.counted(attempt.ending(RELEASE)))
+    script = (b"EVAL", scripts.RUN_ON_CONFLICT, b"0", *read_set, *scripts.counted(attempt.ending(RELEASE)))
+    guard = attempt.ending(b"RAFTKV.TASK.CHECK")  # in a sharded cluster, this routes the script to the task's group
+    return (b"RAFTKV.EXEC", b"0", *scripts.counted(guard), *scripts.counted(script))
 
 
 class ConflictCounts:

@@ -36,7 +36,7 @@ from raftkv.tasks.attempt import COMPLETE, FAIL, POSTPONE, RELEASE, Attempt
 from raftkv.tasks.backlog import BacklogWatcher
 from raftkv.tasks.children import Child
 from raftkv.tasks.claims import Claims
-from raftkv.tasks.conflicts import ConflictCounts, has_read_check, pre_check
+from raftkv.tasks.conflicts import GIVEN_BACK, NO_CONFLICT, ConflictCounts, has_read_check, pre_check
 from raftkv.tasks.cron import fire_schedules
 from raftkv.tasks.handle import text
 from raftkv.tasks.link import Link, Mailbox, OwnClient
@@ -450,9 +450,9 @@ class Worker:
 
     def _pre_checked(self, lease: Lease, attempt: Attempt, outcome: object) -> None:
         """An error is left to the commit, which makes the same check."""
-        if outcome is None:
+        if outcome == NO_CONFLICT:
             self._conflicts.discard(attempt)
-        elif lease is self._lease and outcome == b"OK":
+        elif lease is self._lease and outcome == GIVEN_BACK:
             self._held.discard(attempt.fence)
 
     def _reported(self, lease: Lease, attempt: Attempt, request: tuple[bytes, ...], outcome: Any) -> None:

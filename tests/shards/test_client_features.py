@@ -7,6 +7,7 @@ keys with the tag {a} move to the child, and those with {b} stay.
 from __future__ import annotations
 
 import asyncio
+import importlib
 import os
 import shutil
 import subprocess
@@ -187,6 +188,36 @@ def tasks(cluster, client):
         finally:
             worker.terminate()
     assert (client.get("{raftkv}task"), client.get("{a}task")) == (b"1", None)
+
+
+@scenario
+def views(cluster, client):
+    """A transaction over objects needs one hash tag. A task's conflict is noticed at the home group."""
+
+    def move(source, target, through=client):
+        with through.transaction() as t:
+            value = raftkv.ReplicatedDict(client, source).using(t).get("k", 0)
+            raftkv.ReplicatedList(client, target).using(t).append(value)
+
+    move("{a}source", "{a}target")
+    yield
+    with at_child(cluster) as other:
+        move("{a}source", "{a}target", other)
+    move("{a}source", "{a}target")
+    with pytest.raises(ReplyError, match=r"^CROSSSLOT"):
+        move("{b}source", "{a}target")
+    assert client.llen("{a}target") == 3
+
+    command = [sys.executable, "-m", "raftkv_cli", "worker", "tests.tasks.views_program:tasks", "--concurrency", "1"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SAMPLE_URL", f"raftkv://{cluster.address('n2')}")
+        patch.delitem(sys.modules, "tests.tasks.views_program", raising=False)
+        app = importlib.import_module("tests.tasks.views_program")
+        with subprocess.Popen(command, cwd=ROOT) as worker:
+            try:
+                assert app.disturbed.enqueue(1, False).result(WAIT_S) == 2
+            finally:
+                worker.terminate()
 
 
 @scenario
