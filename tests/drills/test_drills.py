@@ -180,6 +180,8 @@ def install(deployment, name, event, files):
 def test_new_certificates_and_secret(deployment):
     prod = deployment.prod
     with behind_balancer(deployment) as wait_for_progress:
+        deployment.run("tls", "renew", prod)
+        wait_until("the renewals", lambda: all("tls_reloaded" in deployment.nodes[name].output() for name in FOUNDERS))
         (prod / "secret").write_text(secrets.token_hex())
         for name in FOUNDERS:
             deployment.run("tls", "issue", prod, f"{name}-renewed", "--host", "localhost", HOST)

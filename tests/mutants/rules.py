@@ -259,6 +259,7 @@ RULES: dict[str, str] = {
     # Log repair
     "bare-majority-repair": "a bare majority serves although one node has a corrupt entry that the other has compacted",
     "repair-drops-applied-only": "a repair drops only entries that another voter has applied, or that contradict those",
+    "deleted-log": "a node whose log was deleted acknowledges no more writes, and creates no files",
     # Founding a cluster
     "no-second-cluster": "a founder that an existing cluster dials does not serve as a second cluster",
     "foundings-stay-apart": "nodes, clients and backup retention do not take a refounded cluster for the first one",
