@@ -114,12 +114,13 @@ def _hint_options(context: click.Context, server: str, db: int | None) -> str:
     """Return the options that repeat the connection of the command of `context`, whatever the variables say."""
     with context.scope(cleanup=False):
         settings, file = client_settings(server), found_in(context).file
+        password_file = used_password_file()
         has_configured_login = bool(settings.password and _with_configured_login(server))
         server = with_failover(Admin(server)).servers
     if db is not None and db != settings.db:
         server = in_database(server, db)
     names_user = settings.username != "default" or context.params["user"] or has_configured_login
-    options = options_for(server, settings.username if names_user else None, used_password_file())
+    options = options_for(server, settings.username if names_user else None, password_file)
     overrides_file = (
         "RAFTKV_CONFIG" in os.environ and context.get_parameter_source("config") is ParameterSource.COMMANDLINE
     )

@@ -3,6 +3,7 @@
 import os
 import shlex
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import click
@@ -120,3 +121,14 @@ def test_a_shell_reads_a_quoted_word_back(word):
     quoted = shell_word(os.fsdecode(word))
     assert quoted.isprintable()
     assert subprocess.check_output(["bash", "-c", f"printf %s {quoted}"]) == word
+
+
+def test_a_hint_from_other_nodes_and_another_thread_repeats_the_original_login():
+    @click.command()
+    @server_option
+    def command(admin):
+        with ThreadPoolExecutor() as pool:
+            click.echo(pool.submit(admin.at("b:2").reporter.hint, Hint.STATUS).result())
+
+    result = CliRunner().invoke(command, ["--server", "raftkv://app:secret@a:1"], catch_exceptions=False)
+    assert result.stdout == "raftkv status --server a:1 --user app\n"

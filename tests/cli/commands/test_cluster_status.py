@@ -9,6 +9,7 @@ import pytest
 
 from raftkv.admin import completion
 from raftkv.admin.cluster import Admin
+from raftkv.admin.sharding import add
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import ReplyError, Unavailable, Uncertain
 from raftkv_cli.reporter import TerminalReporter
@@ -112,3 +113,32 @@ def test_replace_times_out_if_the_new_node_is_unreachable(monkeypatch):
     """The outcome is unknown, because the node may return."""
     with pytest.raises(Uncertain, match="does not vote"):
         replace_n2(monkeypatch, "voter", *[("learner", "unreachable")] * 10)
+
+
+def test_other_nodes_get_the_same_login_and_database():
+    nodes = [NodeStatus("n1", "leader", client="b:1"), NodeStatus("n2", "unreachable")]
+    admin = Admin("raftkv://app:secret@a:1/3").at_members(ClusterStatus("c", "n1", 1, nodes))
+    assert admin.addresses == ["b:1"]
+    assert (admin.settings.username, admin.settings.password, admin.settings.db) == ("app", "secret", 3)
+    assert "secret" not in repr(admin)
+
+
+@pytest.mark.parametrize(
+    "failure", [None, b"-CLUSTERDOWN no leader\r\n", b":9\r\n"], ids=["no reply", "refused", "lost"]
+)
+def test_shard_add_repeats_a_change_that_had_no_effect(monkeypatch, failure):
+    monkeypatch.setattr(add, "PAUSE_S", 0)
+    replies = [failure, b":10\r\n"]
+    member = NodeStatus("n2", "follower", peer="n2:2", membership="standby")
+
+    def answer(request):
+        if request[0] == b"RAFTKV.CHANGE":
+            return replies.pop(0)
+        leader = NodeStatus("n1", "leader", client=node.address, committed=10, membership="voter")
+        nodes, configuration = ([leader, member], 1) if replies else ([leader], 10)
+        return bulk(msgspec.json.encode(ClusterStatus("c", "n1", 1, nodes, configuration)))
+
+    with FakeNode(answer) as node:
+        admin = Admin(node.address)
+        add.Addition(admin, ["n2"], pause_s=1, timeout_s=1, ignored=())._change(admin, "remove", [member])
+    assert node.requests.count([b"RAFTKV.CHANGE", b"1", b"remove", b"n2"]) == 2
