@@ -53,7 +53,7 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        if cause := _pasted_character(text, str(error)):
+        if cause := _pasting_mistake(text, str(error)):
             raise InvalidSettings(f"{path} is not TOML: {cause}") from error
         where = str(error).replace("at end of document", f"at its end, line {len(text.splitlines())}")
         raise InvalidSettings(
@@ -65,12 +65,14 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
         raise InvalidSettings(f"{path} has values nested too deeply") from error
 
 
-def _pasted_character(text: str, error: str) -> str:
-    """Describe the invisible or typographic character at which the parser failed with `error`; empty if there is none."""
+def _pasting_mistake(text: str, error: str) -> str:
+    """Describe the remnant of a web page at which the parser failed with `error`; empty if there is none."""
     lines = text.split("\n")
     found = _POSITION.search(error)
     number, column = (int(found[1]), int(found[2])) if found else (len(lines), len(lines[-1]))
     line = lines[number - 1]
+    if line.lstrip().startswith("```"):
+        return f"line {number} is a Markdown code fence; delete it"
     column = min(column, len(line.rstrip(" ")))  # a string with the wrong closing quote fails at the end of its line
     character = line[column - 1 : column]
     if character.isascii() or (remedy := _REMEDIES.get(unicodedata.category(character))) is None:

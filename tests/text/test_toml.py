@@ -31,3 +31,8 @@ def test_the_character_and_its_line_are_named(line, character, replacement):
 def test_another_mistake_is_not_blamed_on_such_a_character(line):
     with pytest.raises(InvalidSettings, match="strings in quotes"):
         parse_toml(f"{START}{line}\n".encode(), Path("node.toml"))
+
+
+def test_a_code_fence_is_named():
+    with pytest.raises(InvalidSettings, match="line 1 is a Markdown code fence"):
+        parse_toml(b'```toml\nname = "n1"\n```\n', Path("node.toml"))
