@@ -16,7 +16,7 @@ from raftkv.storage.missing_files import missing_state_files
 from raftkv.storage.wal.wal import Wal, WalSettings
 from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at
-from tests.storage.deletions import DELETIONS, delete_logs, empty, remove
+from tests.storage.deletions import DELETIONS, delete_files, delete_logs, empty, remove
 
 SMALL_SEGMENTS = WalSettings(segment_bytes=1 << 20)
 NEVER_MS = 3_600_000
@@ -198,3 +198,19 @@ def test_a_file_that_a_compaction_removes_during_the_check_is_not_missing(site):
     site.node().start().close()
     listings = iter([{"000098.sst"}, {"000099.sst"}])
     assert not missing_state_files(OsDisk(site.root / "n1"), lambda path: next(listings))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("delete", [empty, remove, delete_files])
+def test_continuous_backup_restores_every_acknowledged_write(site, delete):
+    (site.root / "backups").mkdir()
+    settings = {"backup_to": str(site.root / "backups"), "backup_log_ms": 500, "restore_if_empty": True}
+    with site.node(**settings) as node:
+        count = node.client.incr("count")
+        eventually(lambda: node.status().report.last_backup_ms)
+        delete(site.root / "n1")
+        with suppress(Unavailable):
+            while not node.status().report.files_lost:
+                count = node.client.within(2).incr("count")
+    with site.node(**settings) as node:
+        assert node.client.get("count") == b"%d" % count

@@ -10,6 +10,13 @@ def delete_logs(directory):
         path.unlink()
 
 
+def delete_files(directory):
+    """Keep the subdirectories, as `find -type f -delete` does."""
+    delete_logs(directory)
+    for path in filter(Path.is_file, [*directory.rglob("*")]):
+        path.unlink(missing_ok=True)
+
+
 def empty(directory):
     """Move the files away first, because the node may be creating others among them."""
     trash = Path(tempfile.mkdtemp(dir=directory.parent))

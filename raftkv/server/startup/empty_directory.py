@@ -28,7 +28,7 @@ from raftkv.events import EventLogger
 from raftkv.history.moments import shown
 from raftkv.kv.store import Rows
 from raftkv.server.settings import NodeSettings
-from raftkv.storage.damaged import STATE_PATH
+from raftkv.storage.damaged import STATE_PATH, set_aside
 from raftkv.storage.disk import Disk, OsDisk
 from raftkv.storage.identity import identity_exists
 from raftkv.storage.restore_marks import AUTOMATIC_STAGING
@@ -65,7 +65,7 @@ class AutomaticRestore:
                 move_up(staging)
             else:
                 shutil.rmtree(staging)
-        if identity_exists(disk) or disk.exists(STATE_PATH):
+        if identity_exists(disk) or disk.exists(f"{STATE_PATH}/CURRENT"):
             return False
         if disk.exists(STAGING):
             raise BackupError(f"another restore into {disk.root} is running or was interrupted; if it ended, empty it")
@@ -75,6 +75,8 @@ class AutomaticRestore:
                     return False
             shutil.rmtree(disk.root / LOG_DIRECTORY)
             disk.unlink(HARD_STATE_PATH)
+        if disk.exists(STATE_PATH):  # a clean-up job has deleted the files, and left their directories
+            set_aside(disk)
         return True
 
     async def find(self) -> Replay | None:
