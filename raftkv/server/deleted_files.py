@@ -108,8 +108,8 @@ class DeletionWatch:
     def _rescue_advice(self) -> str:
         if self._settings.private:
             return (
-                "The node has no client port for a backup, so read the data in this program and save it now. Then "
-                "close the node, empty the directory, and write the data to a new node"
+                "The node has no client port for a backup, so read and save the data now, in the process that runs it. "
+                "Then close the node, empty the directory, and write the data to a new node"
             )
         return (
             f"Save the data now with `raftkv backup create DEST --server {self._settings.client_address}`. Then stop "

@@ -68,7 +68,7 @@ def test_a_program_can_carry_its_data_to_a_new_node(site, delete, shared):
         items["tea"] = 1
         delete(directory)
         wait_for_loss(node)
-        with pytest.raises(Unavailable, match="read the data in this program"):
+        with pytest.raises(Unavailable, match="read and save the data"):
             node.client.within(1).set("late", 1)
         node._live_run().connect().close()  # as another thread would
         saved = dict(items)
