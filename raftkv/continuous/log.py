@@ -17,7 +17,7 @@ from raftkv.backup.location import Location, reported
 from raftkv.backup.manifest import Source
 from raftkv.backup.retention import name_of
 from raftkv.continuous.header import HEADER_FILE, Ancestor, Header, decode_header, encode_header
-from raftkv.continuous.pieces import Content, DamagedPiece, Piece, PieceCodec, TornPiece, new_piece, parse_name
+from raftkv.continuous.pieces import Content, DamagedPiece, Keys, Piece, PieceCodec, TornPiece, new_piece, parse_name
 from raftkv.errors import BackupError
 
 PERIOD_MS: Final = 600_000
@@ -42,17 +42,17 @@ def download(log: Location, piece: Piece) -> bytes:
 class Log:
     """The log `name` in the destination `root`. It lists each directory once, so it does not see later pieces.
 
-    All methods block, and raise `BackupError`. `catalog` sets `header` and `bases`.
+    All methods block, and raise `BackupError`. `catalog` sets `header` and `bases`. `keys` saves deriving them again.
     """
 
-    def __init__(self, root: Location, name: str, passphrase: bytes | None) -> None:
+    def __init__(self, root: Location, name: str, passphrase: bytes | None, keys: Keys | None = None) -> None:
         self.root = root
         self.name = name
         self.location = root.child(name)
         self.passphrase = passphrase
         self.header: Header | None = None
         self.bases: list[Source] = []
-        self._codec = PieceCodec(name, passphrase)
+        self._codec = PieceCodec(name, keys or Keys(passphrase))
         self._periods: list[int] | None = None
         self._listed: dict[int, list[Piece]] = {}
         self._made_period: int | None = None

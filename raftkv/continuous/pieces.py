@@ -137,44 +137,32 @@ def _fits(piece: Piece, content: Content) -> bool:
     )
 
 
-class PieceCodec:
-    """Encodes and decodes the pieces of the log `log_name`. Use it in one thread.
+class Keys:
+    """The keys that a passphrase gives for pieces. Use them in one thread.
 
-    Deriving a key is too slow for each piece. So a codec has one salt, and counts its pieces to get their nonces.
+    Deriving a key is too slow for each piece. So a writer has one salt, and counts its pieces to get their nonces.
     """
 
-    def __init__(self, log_name: str, passphrase: bytes | None) -> None:
-        self._log_name = log_name
+    def __init__(self, passphrase: bytes | None) -> None:
         self._passphrase = passphrase
         self._salt = _NO_SALT if passphrase is None else secrets.token_bytes(SALT_BYTES)
         self._count = 0
         self._ciphers: dict[bytes, Cipher] = {}
 
-    def encode(self, piece: Piece, content: Content) -> bytes:
-        """Return the file of `piece`."""
+    def prepare(self) -> None:
+        """Derive the key for writing now."""
+        if self._passphrase is not None:
+            self._cipher(self._passphrase, self._salt)
+
+    def encrypt(self, payload: bytes) -> tuple[bytes, int, bytes]:
+        """Return the salt, the next number, and `payload`, which stays as it is without a passphrase."""
         self._count += 1
-        payload = zlib.compress(msgspec.msgpack.encode((f"{self._log_name}/{piece}", content)), 1)
         if self._passphrase is not None:
             payload = self._cipher(self._passphrase, self._salt).encrypt(self._count, payload)
-        return framed(self._salt, self._count, payload)
+        return self._salt, self._count, payload
 
-    def decode(self, piece: Piece, data: bytes) -> Content:
-        """Return the content of the file `data`.
-
-        Raises:
-            DamagedPiece, OtherKey: see those classes.
-            BackupError: a newer release wrote it.
-        """
-        payload = self._decrypt(*_unframed(data))
-        try:
-            name, content = _decode_body(zlib.decompressobj().decompress(payload, MAX_PAGE_BYTES))
-        except (zlib.error, ValueError, RecursionError) as error:
-            raise DamagedPiece(f"it is damaged: {error}") from error
-        if name != f"{self._log_name}/{piece}" or not _fits(piece, content):
-            raise DamagedPiece("it is damaged: it does not hold what its name says")
-        return content
-
-    def _decrypt(self, salt: bytes, number: int, payload: bytes) -> bytes:
+    def decrypt(self, salt: bytes, number: int, payload: bytes) -> bytes:
+        """The inverse of `encrypt`. Raises `OtherKey`."""
         if self._passphrase is None:
             if salt != _NO_SALT:
                 raise OtherKey("it is encrypted; give its key with --key-file")
@@ -190,3 +178,32 @@ class PieceCodec:
         if salt not in self._ciphers:
             self._ciphers[salt] = Cipher(passphrase, salt)
         return self._ciphers[salt]
+
+
+class PieceCodec:
+    """Encodes and decodes the pieces of the log `log_name`."""
+
+    def __init__(self, log_name: str, keys: Keys) -> None:
+        self._log_name = log_name
+        self._keys = keys
+
+    def encode(self, piece: Piece, content: Content) -> bytes:
+        """Return the file of `piece`."""
+        body = msgspec.msgpack.encode((f"{self._log_name}/{piece}", content))
+        return framed(*self._keys.encrypt(zlib.compress(body, 1)))
+
+    def decode(self, piece: Piece, data: bytes) -> Content:
+        """Return the content of the file `data`.
+
+        Raises:
+            DamagedPiece, OtherKey: see those classes.
+            BackupError: a newer release wrote it.
+        """
+        payload = self._keys.decrypt(*_unframed(data))
+        try:
+            name, content = _decode_body(zlib.decompressobj().decompress(payload, MAX_PAGE_BYTES))
+        except (zlib.error, ValueError, RecursionError) as error:
+            raise DamagedPiece(f"it is damaged: {error}") from error
+        if name != f"{self._log_name}/{piece}" or not _fits(piece, content):
+            raise DamagedPiece("it is damaged: it does not hold what its name says")
+        return content

@@ -12,7 +12,7 @@ from raftkv.backup.manifest import Source
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.header import Header, log_name
 from raftkv.continuous.log import Log
-from raftkv.continuous.pieces import Content, DamagedPiece, OtherKey, Piece, Point
+from raftkv.continuous.pieces import Content, DamagedPiece, Keys, OtherKey, Piece, Point
 from raftkv.continuous.plan import Break, follow_parents
 from raftkv.continuous.retention import prune_ancestors, prune_pieces
 from raftkv.errors import BackupError
@@ -31,6 +31,7 @@ class Session:
     def __init__(self, where: str, passphrase: bytes | None) -> None:
         self.where = where
         self.passphrase = passphrase
+        self.keys = Keys(passphrase)
 
     def connect(self) -> Location:
         """Return the destination."""
@@ -62,12 +63,13 @@ class Caller(Protocol):
 
 
 class Preload(Struct, frozen=True, tag=True):
-    """Imports the destination's library, which would otherwise delay the first upload after a failover."""
+    """Imports the destination's library and derives the key, which would delay the first upload after a failover."""
 
     result: ClassVar[Any] = None
 
     def run(self, session: Session) -> None:
         check_location(session.where, what="the backup destination", load=True)
+        session.keys.prepare()
 
 
 class Open(Struct, frozen=True, tag=True):
@@ -78,7 +80,7 @@ class Open(Struct, frozen=True, tag=True):
 
     def run(self, session: Session) -> None:
         session.header = self.header
-        session.log = Log(session.connect(), log_name(self.header.source), session.passphrase)
+        session.log = Log(session.connect(), log_name(self.header.source), session.passphrase, session.keys)
         session.log.write_header(self.header)
 
 

@@ -110,7 +110,9 @@ class LogUploader:
             if time.monotonic() >= end_s or self._refusals >= max_refusals:
                 break
             await asyncio.sleep(_POLL_S)
-        if self._is_unfinished() or (self._failure and self.backed_up_index() < self._due_index):
+        if self._is_unfinished() or (
+            (self._failure or self._upkeep.problem) and self.backed_up_index() < self._due_index
+        ):
             reason = self._failure or self._upkeep.problem or f"the upload did not end within {FINISH_S:g} s"
             self._replica.events.error("backup_log_incomplete", index=self.backed_up_index(), reason=reason)
 

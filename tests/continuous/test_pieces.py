@@ -7,7 +7,17 @@ import pytest
 from raftkv.backup.location import locate
 from raftkv.continuous import pieces
 from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.pieces import ROOT, Content, DamagedPiece, OtherKey, PieceCodec, Point, TornPiece, new_piece
+from raftkv.continuous.pieces import (
+    ROOT,
+    Content,
+    DamagedPiece,
+    Keys,
+    OtherKey,
+    PieceCodec,
+    Point,
+    TornPiece,
+    new_piece,
+)
 from raftkv.continuous.replay import Replay
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place
@@ -20,7 +30,7 @@ PIECE = new_piece(ROOT, CONTENT)
 
 
 def test_a_short_file_is_torn_and_a_changed_one_is_not():
-    codec = PieceCodec("log", None)
+    codec = PieceCodec("log", Keys(None))
     data = codec.encode(PIECE, CONTENT)
     assert codec.decode(PIECE, data) == CONTENT
     for at in range(len(data)):
@@ -32,26 +42,26 @@ def test_a_short_file_is_torn_and_a_changed_one_is_not():
 
 
 def test_a_piece_does_not_pass_for_another():
-    data = PieceCodec("log", None).encode(PIECE, CONTENT)
+    data = PieceCodec("log", Keys(None)).encode(PIECE, CONTENT)
     for log, piece in ("other", PIECE), ("log", PIECE._replace(parent="1" * 16)):
         with pytest.raises(DamagedPiece):
-            PieceCodec(log, None).decode(piece, data)
+            PieceCodec(log, Keys(None)).decode(piece, data)
     with pytest.raises(OtherKey):
-        PieceCodec("log", PASSPHRASE).decode(PIECE, data)
+        PieceCodec("log", Keys(PASSPHRASE)).decode(PIECE, data)
 
 
 def test_a_newer_format_is_not_taken_for_damage(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(pieces, "FORMAT_VERSION", 2)
-        data = PieceCodec("log", None).encode(PIECE, CONTENT)
+        data = PieceCodec("log", Keys(None)).encode(PIECE, CONTENT)
     with pytest.raises(BackupError, match="upgrade") as caught:
-        PieceCodec("log", None).decode(PIECE, data)
+        PieceCodec("log", Keys(None)).decode(PIECE, data)
     assert caught.type is BackupError
 
 
 @pytest.mark.long
 def test_no_nonce_is_used_twice_with_one_key():
-    codecs = [PieceCodec("log", PASSPHRASE), PieceCodec("log", PASSPHRASE)]
+    codecs = [PieceCodec("log", Keys(PASSPHRASE)), PieceCodec("log", Keys(PASSPHRASE))]
     assert len({codec.encode(PIECE, CONTENT)[-32:] for codec in codecs * 2}) == 4
 
 

@@ -7,7 +7,7 @@ import msgspec
 
 from raftkv.codec.envelope import wrap
 from raftkv.continuous import header
-from raftkv.continuous.pieces import ROOT, Content, Piece, PieceCodec, Point, framed, parse_name
+from raftkv.continuous.pieces import ROOT, Content, Keys, Piece, PieceCodec, Point, framed, parse_name
 from raftkv.errors import BackupError
 from raftkv.history.spans import Record
 from tests.backup.samples import source_of
@@ -29,7 +29,7 @@ def _read(layer, data):
     else:
         file = data if layer == FILE else framed(bytes(16), 1, data if layer == PAYLOAD else zlib.compress(data, 0))
         with suppress(BackupError):
-            records = PieceCodec("log", None).decode(PIECE, file).records
+            records = PieceCodec("log", Keys(None)).decode(PIECE, file).records
             expect([record.index for record in records] == [5, 6], "a piece does not hold the entries of its name")
 
 

@@ -6,8 +6,7 @@ from raftkv.backup.location import LocalDirectory
 from raftkv.continuous import branch, plan, replay, requests, retention
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.log import Log, directory_of
-from raftkv.continuous.pieces import Piece, PieceCodec
-from raftkv.errors import BackupError
+from raftkv.continuous.pieces import Keys, Piece
 from tests.continuous import test_descent, test_pieces, test_plans, test_restore_if_empty
 from tests.continuous.test_random_histories import run_history
 from tests.mutants.directories import InTempDirectory
@@ -17,10 +16,7 @@ from tests.mutants.registry import plant
 
 def random_histories():
     for seed in range(30):
-        try:
-            run_history(seed)
-        except BackupError as error:
-            raise AssertionError(f"seed {seed}: {error}") from error
+        run_history(seed)
 
 
 _HISTORIES = Checks((random_histories,))
@@ -111,7 +107,7 @@ def an_heir_replaces_an_ancestor_that_wrote_on(patch):
 @plant("log-nonces", by=Checks((test_pieces.test_no_nonce_is_used_twice_with_one_key,)))
 def pieces_share_a_nonce(patch):
     """Each piece is encrypted as the first."""
-    patch.setattr(PieceCodec, "_count", property(lambda codec: 1, lambda codec, count: None), raising=False)
+    patch.setattr(Keys, "_count", property(lambda keys: 1, lambda keys, count: None), raising=False)
 
 
 _MISSING = test_restore_if_empty.test_a_location_that_does_not_exist_is_refused
