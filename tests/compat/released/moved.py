@@ -3,7 +3,6 @@
 import importlib.util
 import pkgutil
 import sys
-from types import SimpleNamespace
 
 import raftkv_cli
 from raftkv.admin.cluster import Admin
@@ -32,6 +31,7 @@ MOVED = {
 MOVED_SINCE_ALL = {
     "raftkv.node.assembly:Node": "raftkv.node.assembly:NodeAssembly",
     "raftkv_cli.commands.leader:MARGIN_S": "raftkv.admin.completion:MARGIN_S",
+    "raftkv_cli.commands.member:apply_change": "moved:apply_change",
     "raftkv_cli.commands.member_plan": "raftkv.admin.member_plan",
     "raftkv_cli.config.server_option:at_node": "raftkv.admin.servers:at_node",
     "raftkv_cli.data.checked_file": "raftkv.admin.transfer.checked_file",
@@ -43,6 +43,12 @@ MOVED_SINCE_ALL = {
     "raftkv_cli.history:plan": "raftkv.admin.rewind.plan",
     "raftkv_cli.history:quota": "raftkv.admin.rewind.quota",
     "raftkv_cli.history:rewind": "raftkv.admin.rewind.rewind",
+    "raftkv_cli.queries": "moved",
+    "raftkv_cli.redis_import.follow.advice": "raftkv.admin.redis_import.follow.advice",
+    "raftkv_cli.redis_import.follow.console": "raftkv.admin.redis_import.follow.console",
+    "raftkv_cli.redis_import.follow.follower": "raftkv.admin.redis_import.follow.follower",
+    "raftkv_cli.redis_import.follow.live_source": "raftkv.admin.redis_import.follow.live_source",
+    "raftkv_cli.redis_import.follow.run": "raftkv.admin.redis_import.follow.run",
     "raftkv_cli.redis_import.keys": "raftkv.admin.redis_import.keys",
     "raftkv_cli.redis_import.page_sizes": "raftkv.admin.redis_import.page_sizes",
     "raftkv_cli.redis_import.source": "raftkv.admin.redis_import.source",
@@ -51,13 +57,17 @@ MOVED_SINCE_ALL = {
 }
 
 
-def _provide_functions_of_admin():
-    """These functions took the nodes as a string, and have become methods of `Admin`."""
-    sys.modules["raftkv_cli.queries"] = SimpleNamespace(
-        cluster_status=lambda servers, **options: Admin(servers).status(**options),
-        leader_status=lambda servers: Admin(servers).leader_status(),
-    )
-    member.apply_change = lambda before, steps, **options: member.run_change(Admin(""), before, steps, **options)
+def cluster_status(servers, **options):
+    """This function and the next two have become methods of `Admin`."""
+    return Admin(servers).status(**options)
+
+
+def leader_status(servers):
+    return Admin(servers).leader_status()
+
+
+def apply_change(before, steps, **options):
+    member.run_change(Admin(""), before, steps, **options)
 
 
 def provide(release, source):
@@ -68,7 +78,6 @@ def provide(release, source):
             setattr(pkgutil.resolve_name(owner), name, pkgutil.resolve_name(new))
         else:
             sys.modules[old] = importlib.import_module(new)
-    _provide_functions_of_admin()
     if release == "0.1.0":  # its tests start and query today's nodes with these modules of its own
         raftkv_cli.__path__.append(str(source / "cli"))
         for module in ("raftkv.loopback", "raftkv.server.stop_signals"):
