@@ -10,42 +10,28 @@ its state in the directory `crawl`. Each URL that it has seen is in exactly one 
 from __future__ import annotations
 
 import queue
+import re
 import sys
 from contextlib import suppress
 from functools import partial
-from html.parser import HTMLParser
+from html import unescape
 from http.client import HTTPException
-from urllib.parse import urldefrag, urljoin
+from urllib.parse import urljoin
 from urllib.request import urlopen
 
 import raftkv
 from raftkv.client import Transaction
 
 MAX_PAGE_BYTES = 1 << 20
-
-
-class Links(HTMLParser):
-    """Collects the links of the page at `url`."""
-
-    def __init__(self, url: str) -> None:
-        super().__init__()
-        self.url = url
-        self.found: set[str] = set()
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        if tag == "a" and (target := dict(attrs).get("href")):
-            with suppress(ValueError):
-                self.found.add(urldefrag(urljoin(self.url, target)).url)
+LINK = re.compile(r"""<a\s[^<>]*?href=["']([^"'#]*)""", re.IGNORECASE)
 
 
 def fetch(url: str) -> tuple[str, set[str]]:
     """Return the status of a page, and its links."""
     try:
         with urlopen(url, timeout=10) as response:  # noqa: S310 - it begins with the user's URL
-            links = Links(response.url)
-            if response.headers.get_content_type() == "text/html":
-                links.feed(response.read(MAX_PAGE_BYTES).decode(errors="replace"))
-            return str(response.status), links.found
+            links = LINK.findall(response.read(MAX_PAGE_BYTES).decode(errors="replace"))
+            return str(response.status), {urljoin(response.url, unescape(link)) for link in links}
     except (OSError, HTTPException, ValueError) as error:
         return str(error), set()
 
@@ -54,7 +40,6 @@ def crawl(node: raftkv.Node, root: str) -> None:
     """Fetch every page below `root` that has not been recorded yet."""
     seen, todo = raftkv.ReplicatedSet(node, "seen"), raftkv.ReplicatedQueue(node, "todo", str)
     working, pages = raftkv.ReplicatedSet(node, "working"), raftkv.ReplicatedDict(node, "pages", str)
-    client = node.client.within(30)
 
     def discover(t: Transaction[bytes], urls: set[str]) -> None:
         for url in sorted(urls):
@@ -77,12 +62,12 @@ def crawl(node: raftkv.Node, root: str) -> None:
         pages.using(t)[url] = status
         discover(t, links)
 
-    client.transact(resume)
+    node.client.transact(resume)
     with suppress(queue.Empty):
         while True:
-            url = client.transact(claim)
+            url = node.client.transact(claim)
             status, links = fetch(url)  # slow work stays outside the transactions
-            client.transact(partial(finish, url, status, links))
+            node.client.transact(partial(finish, url, status, links))
             print(repr(url), repr(status), flush=True)
     print(len(pages), "pages")
 
