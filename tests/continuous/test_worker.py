@@ -13,7 +13,7 @@ from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError
 from tests.backup.samples import PASSPHRASE
 from tests.continuous.model import Bucket, Cluster
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 
 @pytest.mark.long
@@ -47,3 +47,18 @@ def test_requests_overlap_keep_their_order_and_do_not_run_far_ahead():
     for number, result in enumerate(parallel.in_parallel(Bucket().root, request, range(20 * parallel.THREADS))):
         assert result == number
         assert len(started) <= number + 2 * parallel.THREADS
+
+
+@pytest.mark.long
+def test_a_child_that_hangs_is_replaced(s3):
+    cluster, answers = Cluster(), threading.Event()
+    with closing(Worker("s3://backups/app", None, DEADLINE_SECONDS, lambda: False, in_child=True)) as worker:
+        worker.call(Open(Header(cluster.source)))
+        child, worker._limits_s[Prune] = worker._runner._child, 0.1
+        s3.deny = lambda method, query: not answers.wait(DEADLINE_SECONDS)
+        with pytest.raises(BackupError, match="did not answer"):
+            worker.call(Prune(None))
+        wait_until("the child to exit", child.has_exited)
+        answers.set()
+        worker.call(Open(Header(cluster.source)))
+        assert Branch(worker, cluster.entries()).end == cluster.present
