@@ -124,6 +124,13 @@ class AccessControl(StoredOwners):
         if user is not None and user.accepts(password) and not (self._lagging and self.directory.is_blank):
             return user
         self.refuse_if_lagging()
+        if (
+            user is None
+            and self.directory.is_blank
+            and self._replica.leader is None
+            and not self._replica.applied_index
+        ):
+            raise CommandError(LAGGING)  # an empty node that has not met its cluster knows none of its users
         self.audit.login_failed(client, name, exists=user is not None)
         return fail("invalid username-password pair or user is disabled.", code="WRONGPASS")
 

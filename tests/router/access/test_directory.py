@@ -52,6 +52,18 @@ def test_a_wiped_node_closes_when_it_meets_a_peer():
     assert wiped.codes("PING", "AUTH pw", connection=idle) == ["NOAUTH", "ok"]
 
 
+def test_a_wiped_node_rejects_no_user_for_good_before_it_meets_its_cluster():
+    """After WRONGPASS, a client would not try the other nodes."""
+    leader, wiped = secured(), follower()
+    leader.run("ACL SETUSER jobs on >secret")
+    wiped.router.access.start(KnownUsers(), b"pw", None)
+    attempts = "AUTH wrong", "AUTH unknown secret", "AUTH jobs secret"
+    assert wiped.codes(*attempts, connection=wiped.connect()) == ["WRONGPASS", "CLUSTERDOWN", "CLUSTERDOWN"]
+    for payload in leader.replica.log:
+        wiped.apply(payload)
+    assert wiped.codes(*attempts, connection=wiped.connect()) == ["WRONGPASS", "WRONGPASS", "ok"]
+
+
 def test_a_wiped_node_does_not_revive_the_password_in_its_file():
     """The file may be outdated, so its logins end when the node meets a peer, and new ones wait for the users."""
     leader, wiped = Users(), follower()
