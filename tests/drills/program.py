@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import threading
+import traceback
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -101,6 +102,7 @@ class Program:
             except Exception as error:
                 if not is_lost_connection(error):
                     self._errors.append(repr(error))
+                    traceback.print_exc()
 
     def problems(self):
         found = set(self._errors)
@@ -112,10 +114,15 @@ class Program:
 
 
 @contextmanager
-def running(kinds, access, directory):
-    """Run a program of each kind, and check them at the end. Yield a function that waits until all have made progress."""
+def running(kinds, access, directory, started=None):
+    """Run a program of each kind, and check them at the end. Yield a function that waits until all have made progress.
+
+    The programs are added to the list `started`, if one is given.
+    """
     directory.mkdir()
     programs = [kind(access, directory) for kind in kinds]
+    if started is not None:
+        started += programs
 
     def check():
         problems = [problem for program in programs for problem in program.problems()]
