@@ -258,14 +258,17 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     alone = {key: value for key, value in PLAIN.items() if key != "cluster"}
     joining = started_with(written(tmp_path, toml(alone | {"join": "a:1", "standby": True})))
     assert (joining.join, joining.standby) == (Address("a", 1), True)
+    contradictory = "join", "standby", "tls_optional", "backup_log_ms", "restore_if_empty"
     for changed, by_default in ((node, least), (node.limits, least.limits), (node.tuning, least.tuning)):
         for field in user_fields(type(changed)):
-            if field.name not in PLAIN and field.name not in (
-                "join",
-                "standby",
-                "tls_optional",
-            ):  # which contradict others
+            if field.name not in PLAIN and field.name not in contradictory:
                 assert getattr(changed, field.name) != getattr(by_default, field.name), "this test forgets a setting"
+
+
+def test_a_file_turns_on_the_continuous_backup(tmp_path: Path) -> None:
+    continuous = {"backup_to": "backups", "backup_log_ms": "1s", "restore_if_empty": True}
+    single = started_with(written(tmp_path, toml(PLAIN | continuous)))
+    assert (single.tuning.backup_log_ms, single.restore_if_empty) == (1000, True)
 
 
 def test_a_secret_is_not_in_what_settings_print(tmp_path: Path) -> None:
