@@ -40,16 +40,15 @@ class PageSize:
 class OrderedPageSize(PageSize):
     """For a list or stream. Unlike in a scan, the large elements may all come together.
 
-    Pages stay small while the bytes that the elements so far do not explain could fill the free memory. A list then
-    takes the minimum of pages for each 2 MiB. A stream's size also counts pending and deleted entries, so it adds none.
+    So pages stay small while the elements so far do not explain the size, and smallest if over `max_bytes` are missing.
     """
 
-    def __init__(self, free_bytes: int, length: int, total_bytes: int, *, is_stream: bool) -> None:
+    def __init__(self, free_bytes: int, length: int, total_bytes: int, max_bytes: int) -> None:
         super().__init__(free_bytes, length, total_bytes)
         self._free_bytes, self._length, self._total_bytes = free_bytes, length, total_bytes
         self._read = self._read_bytes = 0
-        pages = _MIN_CAUTIOUS_PAGES * (1 if is_stream else max(total_bytes / (2 * PAGE_BYTES), 1))
-        self._cautious_count = int(length / min(pages, _MAX_CAUTIOUS_PAGES)) + 1
+        self._max_bytes = max_bytes
+        self._cautious_count = length // _MIN_CAUTIOUS_PAGES + 1
         if total_bytes > free_bytes // 2:
             self._max_count = min(self._max_count, max(self._cautious_count, PAGE_ELEMENTS))
 
@@ -60,5 +59,7 @@ class OrderedPageSize(PageSize):
         super().adjust(page_bytes)
         predicted_bytes = (self._length - self._read) * self._read_bytes / self._read
         unexplained_bytes = self._total_bytes - self._read_bytes - 1.5 * predicted_bytes  # the allocator adds less
-        if unexplained_bytes > self._free_bytes // 4:
+        if unexplained_bytes > self._max_bytes:
+            self.count = min(self.count, self._length // _MAX_CAUTIOUS_PAGES + 1)
+        elif unexplained_bytes > self._free_bytes // 4:
             self.count = min(self.count, self._cautious_count)

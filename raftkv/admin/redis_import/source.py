@@ -82,9 +82,13 @@ class Source:
         self._connection = connection
         self.has_expire_time = False
         self.denials = Denials()
-        self.free_bytes = PAGE_BYTES
-        """What the source could buffer when it was last asked."""
+        self._free_bytes = PAGE_BYTES
         self._client_limits = b""
+
+    @property
+    def free_bytes(self) -> int:
+        """What the source could buffer when it was last asked. That is one page if it hides its limits for clients."""
+        return self._free_bytes if self._client_limits else PAGE_BYTES
 
     def log_in(self) -> None:
         """Log in, and check that keys can be listed.
@@ -132,15 +136,28 @@ class Source:
         """Return the length of a collection and about its bytes, or 0 for what is not known. Update `free_bytes`."""
         usage = ("MEMORY", "USAGE", key, "SAMPLES", _MEMORY_SAMPLES)
         length, size, info = self.pipeline([(length_command, key), usage, ("INFO", "memory")])
-        self.free_bytes = free_bytes(info, self._client_limits)
+        self._free_bytes = free_bytes(info, self._client_limits)
         return length if isinstance(length, int) else 0, size if isinstance(size, int) else 0
 
     def page_size(self, key: bytes, length_command: str) -> PageSize:
         """Return the page size for reading all of the collection `key`."""
         length, size = self.measure(key, length_command)
-        if length_command in ("LLEN", "XLEN"):
-            return OrderedPageSize(self.free_bytes, length, size, is_stream=length_command == "XLEN")
+        if length_command == "LLEN":
+            return OrderedPageSize(self.free_bytes, length, size, self._free_bytes)
+        if length_command == "XLEN":
+            return self.stream_page_size(key, length, size)
         return PageSize(self.free_bytes, length, size)
+
+    def stream_page_size(self, key: bytes, length: int, size: int) -> PageSize:
+        """Return the page size for `length` entries of the stream `key`, which take `size` bytes."""
+        is_overstated = size > self._free_bytes and self._has_pending_or_deleted_entries(key)
+        return OrderedPageSize(self.free_bytes, length, size, size if is_overstated else self._free_bytes)
+
+    def _has_pending_or_deleted_entries(self, key: bytes) -> bool:
+        """MEMORY USAGE counts these too, so a size that the entries do not explain is no sign of large ones."""
+        if any(as_dict(group)[b"pending"] for group in self.call("XINFO", "GROUPS", key)):
+            return True
+        return as_dict(self.call("XINFO", "STREAM", key)).get(b"max-deleted-entry-id") not in (None, b"0-0")
 
     def libraries(self, listing: Sequence[Any]) -> dict[bytes, bytes]:
         """Return the code of the libraries in a reply to FUNCTION LIST, by name. Each takes a reply of its own."""
@@ -164,8 +181,8 @@ class Source:
 
     def key_pages(self) -> Iterator[list[bytes]]:
         """Yield the keys of the selected database, a page at a time."""
-        self.free_bytes = free_bytes(self.optional("INFO", "memory"), self._client_limits)
-        cursor, size = b"0", PageSize(self.free_bytes)
+        self._free_bytes = free_bytes(self.optional("INFO", "memory"), self._client_limits)
+        cursor, size = b"0", PageSize(self._free_bytes)
         previous: set[bytes] = set()
         while True:
             cursor, keys = self.call("SCAN", cursor, "COUNT", size.count)
@@ -194,3 +211,8 @@ class Source:
 def now_ms() -> int:
     """Return the Unix time in ms."""
     return time.time_ns() // 1_000_000
+
+
+def as_dict(reply: list[Any] | dict[bytes, Any]) -> dict[bytes, Any]:
+    """Return a map, which RESP2 sends as a list."""
+    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 from raftkv.admin.redis_import.page_sizes import PAGE_BYTES, PageSize, reply_bytes
-from raftkv.admin.redis_import.source import Reader, Request, now_ms
+from raftkv.admin.redis_import.source import Reader, Request, as_dict, now_ms
 from raftkv.admin.transfer.records import Element
 from raftkv.admin.transfer.stream_steps import Step, claim, empty_stream, with_placeholders
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
@@ -105,8 +105,3 @@ def parse_id(entry_id: bytes) -> tuple[int, int]:
     """Return the two numbers of an entry's ID."""
     ms, _, sequence = entry_id.partition(b"-")
     return int(ms), int(sequence)
-
-
-def as_dict(reply: list[Any] | dict[bytes, Any]) -> dict[bytes, Any]:
-    """Return a map, which RESP2 sends as a list."""
-    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))

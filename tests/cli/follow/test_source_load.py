@@ -127,7 +127,7 @@ def test_very_large_jobs_are_read_singly_unless_the_source_is_known_to_have_room
 
 SHAPES = {
     "mixed": [*[200] * 49, 20_000] * 66,
-    "grown": [*[100] * 5000, *[1500] * 1000],
+    "grown": [*[200] * 5000, *[1000] * 1000],
     "small": [40] * 50_000,
 }
 
@@ -165,7 +165,29 @@ def measured_source(server):
             return reply
 
     with SourceConnection(settings, DEADLINE_SECONDS) as connection:
-        yield Measured(connection), sizes
+        source = Measured(connection)
+        source.log_in()
+        yield source, sizes
+
+
+@pytest.mark.parametrize("kind", ["list", "stream"])
+def test_adjacent_large_elements_fit_in_the_free_memory(tmp_path, kind):
+    with running_redis(tmp_path) as server:
+        server.pipeline([ADD[kind](0, os.urandom(size)) for size in [*[100] * 4000, *[100_000] * 30]])
+        used = ServerInfo(server.call("INFO", "memory")).number("used_memory")
+        server.call("CONFIG", "SET", "maxmemory", used + PAGE_BYTES)
+        with measured_source(server) as (source, sizes):
+            assert len([*(entries_of(source, b"k") if kind == "stream" else elements_of(source, b"k", kind))]) == 4030
+        assert max(sizes) < PAGE_BYTES / 2
+
+
+def test_a_source_that_hides_its_buffer_limit_is_read_in_small_pages(tmp_path):
+    with running_redis(tmp_path) as server:
+        server.call("CONFIG", "SET", "list-compress-depth", 1, "client-output-buffer-limit", "normal 1mb 0 0")
+        server.call("RPUSH", "k", *["x" * 1000] * 3000)
+        server.call("ACL", "SETUSER", "default", "-config")
+        with measured_source(server) as (source, _):
+            assert len([*elements_of(source, b"k", "list")]) == 3000
 
 
 def test_a_small_database_takes_one_page(tmp_path):

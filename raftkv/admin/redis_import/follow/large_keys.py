@@ -24,7 +24,7 @@ from raftkv.admin.redis_import.follow.stream_groups import (
     read_groups,
 )
 from raftkv.admin.redis_import.keys import COLLECTIONS
-from raftkv.admin.redis_import.page_sizes import OrderedPageSize, PageSize
+from raftkv.admin.redis_import.page_sizes import PageSize
 from raftkv.admin.redis_import.server_info import ServerInfo
 from raftkv.admin.redis_import.source import Source
 from raftkv.admin.redis_import.streams import entries_after, entries_of
@@ -142,7 +142,7 @@ class LargeKeys:
             return False
         new = min(wanted.added - found.added, wanted.length)
         new_bytes = size - int((wanted.length - new) * self._entry_bytes[key])
-        page_size = OrderedPageSize(self._source.free_bytes, new, new_bytes, is_stream=True)
+        page_size = self._source.stream_page_size(key, new, new_bytes)
         entries = entries_after(self._source, key, found.last, wanted.last, page_size)
         self._write(chain(end_changes(key, hashes, wanted.first, entries), [_set_counters(key, wanted)]))
         if read_counters(self._cluster, key) != wanted:  # entries between the ends were deleted

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from raftkv.admin.redis_import.collections import split_page
-from raftkv.admin.redis_import.source import Reader
-from raftkv.admin.redis_import.streams import as_dict, parse_id, pending_of
+from raftkv.admin.redis_import.source import Reader, as_dict
+from raftkv.admin.redis_import.streams import parse_id, pending_of
 from raftkv.admin.transfer.destination import Request
 from raftkv.admin.transfer.stream_steps import claim
 from raftkv.kv.rdb.stream_format import Delivered
