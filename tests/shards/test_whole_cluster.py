@@ -109,3 +109,14 @@ def test_a_rewind_reports_the_keys_that_have_moved_since(make_sharded):
     assert run(cluster.url, "get", "b") == "1"
     run(cluster.url, "rewind", "--before", position, "--group", "home", "--key", "a", "--yes", code=4)
     run(cluster.url, "rewind", "--before", position, "--group", "home", "--key", "b", "--yes")
+
+
+@pytest.mark.exhaustive
+def test_doctor_warns_of_a_group_without_the_continuous_backup(make_sharded, tmp_path):
+    backups = "--backup-to", str(tmp_path / "backups")
+    cluster = make_sharded(extra=(*backups, "--backup-log-ms", "100"))
+    cluster.split()
+    cluster.wait("both groups' uploads", lambda: run(cluster.url, "status").count("would lose no write") == 2)
+    restart(cluster, "n2", extra=backups)
+    assert "has no continuous backup" in run(cluster.url, "doctor")
+    run(cluster.url, "health")

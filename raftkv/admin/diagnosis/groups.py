@@ -58,6 +58,7 @@ def shard_findings(groups: list[FoundGroup], reporter: Reporter) -> Iterator[Fin
                 "warning", f"group {view.group} is being split", f"follow it with `{reporter.hint(Hint.SHARD_LIST)}`"
             )
     yield from cluster_errors(groups, reporter)
+    yield from _without_continuous_backup(groups)
 
 
 def library_findings(groups: list[FoundGroup], admin: Admin, timeout_s: float) -> Iterator[Finding]:
@@ -86,7 +87,6 @@ def cluster_errors(groups: list[FoundGroup], reporter: Reporter) -> Iterator[Fin
             )
             yield Finding("error", f"group {view.group} does not hear from {', '.join(silent)}", advice)
     yield from _disagreements(views, reporter)
-    yield from _without_continuous_backup(serving)
     lacks = {name: _lack_of_backups(status) for name, status in serving.items()}
     if any(lack == "" for lack in lacks.values()):
         for group in groups:
@@ -95,8 +95,8 @@ def cluster_errors(groups: list[FoundGroup], reporter: Reporter) -> Iterator[Fin
                 yield Finding("error", f"{group.title} has no fresh backup, unlike other groups: {lack}", advice)
 
 
-def _without_continuous_backup(serving: dict[str, ClusterStatus]) -> Iterator[Finding]:
-    reports = {name: status.report for name, status in serving.items() if status.report is not None}
+def _without_continuous_backup(groups: list[FoundGroup]) -> Iterator[Finding]:
+    reports = {group.name: group.status.report for group in groups if group.status and group.status.report}
     if any(report.backup_log for report in reports.values()):
         for name, report in reports.items():
             if report.backup_interval_ms and report.backup_log is None:
