@@ -151,8 +151,19 @@ class Attempt:
         """Run `reads` immediately, in one round trip. `timeout_s` can only shorten the time allowed."""
         if self._bound:
             return Unavailable("the server does not support sessions, which a transaction over objects needs")
+        if (late := self.timeout_error()) is not None:
+            return late
         self._immediate_count += len(reads)
         return (yield from self._perform(reads, min(self._seconds(), timeout_s or math.inf), self._view))
+
+    def timeout_error(self) -> Unavailable | None:
+        """Return an error if the function of `transact` has used up the timeout."""
+        if self._seconds() > 0:
+            return None
+        return Unavailable(
+            "the function ran beyond the timeout of transact, so the transaction did not happen; "
+            "move slow work out of it, or pass a longer timeout"
+        )
 
     def with_kinds(self, commands: Sequence[AnyCommand]) -> TransactionFlow:
         """Return `commands` with their kinds, asking a node for those that are not known."""

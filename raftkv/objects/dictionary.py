@@ -26,7 +26,7 @@ from functools import partial
 from hashlib import sha256
 from time import monotonic, sleep
 from types import MappingProxyType, TracebackType
-from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeAlias, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast, overload
 
 from raftkv.client.channel import at_owner, settings_of
 from raftkv.client.command import AnyCommand, Command, Kind, encode
@@ -68,8 +68,6 @@ if TYPE_CHECKING:
 Value = TypeVar("Value")
 _Other = TypeVar("_Other")
 Items = Mapping[Any, Value] | Iterable[tuple[Any, Value]]
-Storable: TypeAlias = dict[Any, Any] | list[Any] | Value
-"""A value, or a dict or list that converts to the value type."""
 
 MISSING: Final[Any] = object()
 """Sentinel for a missing value or an omitted default."""
@@ -390,7 +388,7 @@ class DictOperations(Replicated, Generic[Value]):
     async def modify(
         self,
         key: Key,
-        function: Callable[[Value], Storable[Value] | Awaitable[Storable[Value]]],
+        function: Callable[[Any], Any],
         default: Value | None = None,
         *,
         ttl: float | timedelta | None = None,
@@ -418,8 +416,8 @@ class DictOperations(Replicated, Generic[Value]):
         expiry = _KEEP_TTL if ttl is None else _milliseconds(ttl)
 
         async def decide(found: bytes | None) -> bytes:
-            value: Any = deepcopy(default) if found is None else self._json.decode(found)
-            result: Any = function(value)
+            value = deepcopy(default) if found is None else self._json.decode(found)
+            result = function(value)
             if awaited and inspect.isawaitable(result):
                 result = await result
             if result is None and not (value == default if found is None else self._json.reads_as(found, value)):

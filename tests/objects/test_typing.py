@@ -1,13 +1,11 @@
-"""The static types of the objects. `make lint` checks them, and fails if a ``type: ignore`` is not needed."""
+"""The static types of the objects. `make lint` checks them."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import Any, assert_type
 
-import pytest
-
-from raftkv import InvalidRequest, Node, ReplicatedDict, ReplicatedQueue, ReplicatedSet, aio
+from raftkv import Node, ReplicatedDict, ReplicatedQueue, ReplicatedSet, aio
 
 
 def test_a_queue_takes_the_spellings_of_the_standard_library(node: Node) -> None:
@@ -27,15 +25,11 @@ def test_a_set_may_have_a_member_type(node: Node) -> None:
     assert assert_type(ReplicatedSet[str](node, "names").pop(), str) == "a"
 
 
-def test_the_function_of_modify_is_checked(node: Node) -> None:
-    def start(old: int | None) -> int:
-        return 1 if old is None else old
-
-    counts = ReplicatedDict(node, "counts", int)
-    counts.modify("n", start)
-    assert counts.modify("n", lambda n: n + 1) == 2
-    with pytest.raises(InvalidRequest):
-        counts.modify("n", hex)  # type: ignore[arg-type]
+def test_the_function_of_modify_need_not_have_the_value_type(node: Node) -> None:
+    mixed: ReplicatedDict[int | str] = ReplicatedDict(node, "mixed")
+    assert assert_type(mixed.modify("n", lambda n: n + 1, default=0), int | str) == 1
+    tags = ReplicatedDict(node, "tags", frozenset[str])
+    assert tags.modify("a", lambda old: {*old, "new"}, default=frozenset()) == {"new"}
 
 
 def test_the_same_holds_for_asyncio(node: Node) -> None:

@@ -62,7 +62,7 @@ def test_the_check_passes_only_while_the_reads_hold(cluster):
     check = read_check({(b"GET", b"key"): None})
     cluster.client.run(check)
     cluster.client.set("key", "")
-    with pytest.raises(raftkv.ReplyError, match="CONFLICT"):
+    with pytest.raises(raftkv.ReplyError, match=r"CONFLICT.*retries"):
         cluster.client.run(check)
 
 

@@ -25,6 +25,7 @@ from raftkv.client.protocol import ClientProtocol
 from raftkv.client.replies import as_is
 from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Uncertain, UnderReplicated, WatchFailed
+from raftkv.kv.replies import CommandError
 from raftkv.objects.transactions import scripts
 from raftkv.objects.transactions.queries import MAX_CALL_WORDS, Args
 from raftkv.objects.transactions.snapshot import CONFLICT
@@ -39,6 +40,8 @@ _TYPE_PROBES: Final = {b"HSET": b"HLEN", b"RPUSH": b"LLEN", b"LPUSH": b"LLEN", b
 
 _script_senders: Final[WeakSet[ClientProtocol]] = WeakSet()
 """The clients that have sent the script's source, and now try its SHA1 first."""
+_eval_only: Final[WeakSet[ClientProtocol]] = WeakSet()
+"""The clients whose user may run EVAL, but was denied a short form. Each denial is logged, so they do not try again."""
 
 
 class ViewWrite(Command[Any, Any]):
@@ -66,19 +69,25 @@ def commit(
     short = _as_compare_and_set(others, seen)
     if short is None and core in _script_senders:
         short = (b"EVALSHA", scripts.COMMIT_SHA1, *_script_words(core, others, seen))
-    if short is not None:
+    was_denied = False
+    if short is not None and core not in _eval_only:
         outcome = yield from _send(attempt, [*guards, Command(short, Kind.WRITE, as_is)])
         if not _needs_source(outcome):
             return _result(outcome)
+        was_denied = isinstance(outcome, ReplyError) and outcome.code == "NOPERM"
     script = (b"EVAL", scripts.COMMIT, *_script_words(core, others, seen))
     outcome = yield from _send(attempt, [*guards, Command(script, Kind.WRITE, as_is)])
     if not isinstance(outcome, RaftkvError):
         _script_senders.add(core)
+        if was_denied:
+            _eval_only.add(core)
     return _result(outcome)
 
 
 def _send(attempt: Attempt, commands: list[AnyCommand]) -> TransactionFlow:
     """Return the replies, or the first error."""
+    if commands and (late := attempt.timeout_error()) is not None:
+        return late
     try:
         check_size(commands)
     except InvalidRequest as error:
@@ -133,18 +142,28 @@ def hidden_write(commands: Sequence[AnyCommand]) -> InvalidRequest | None:
 
     The view has not seen that change, so its write could fail, or remove another value than it has returned.
     """
+    viewed = {command.args[1] for command in commands if type(command) is ViewWrite}
     changed: dict[bytes, str] = {}
     for command in commands:
         if type(command) is not ViewWrite:
-            if not command.kind.harmless and not command.name.startswith("RAFTKV."):
-                keys = command.args[1:] if command.name in ("DEL", "UNLINK") else command.args[1:2]
-                changed |= dict.fromkeys(keys, command.name)
+            is_write = not command.kind.harmless and not command.name.startswith("RAFTKV.")
+            if is_write and not viewed.isdisjoint(command.args):
+                changed |= dict.fromkeys(_keys(command), command.name)
         elif (key := command.args[1]) in changed:
             return InvalidRequest(
-                f"the transaction changes {key.decode(errors='replace')!r} with {changed[key]} and then through a "
-                "view, which cannot see that command; nothing happened, so use the view for both"
+                f"the transaction passes {key.decode(errors='replace')!r} to {changed[key]} and then changes it "
+                "through a view, which cannot see that command; nothing happened, so use the view for both"
             )
     return None
+
+
+def _keys(command: AnyCommand) -> Sequence[bytes]:
+    from raftkv.kv.commands.table import keys_of, spec_of
+
+    try:
+        return keys_of(spec_of(command.args), command.args)
+    except CommandError:  # the node will refuse it too
+        return []
 
 
 def _as_compare_and_set(commands: list[AnyCommand], seen: Mapping[Args, Any]) -> Args | None:

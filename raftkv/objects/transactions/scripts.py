@@ -74,7 +74,9 @@ MAY_FAIL: Final = b"may fail"
 """Precedes a command whose error does not stop `COMMIT`."""
 
 FAIL_ON_CONFLICT: Final = f"""{_CHECK}
-if has_changed() then return redis.error_reply('CONFLICT something that the task read has changed') end
+if has_changed() then
+    return redis.error_reply('CONFLICT something that the task read has changed; allow retries, or use a lock')
+end
 """.encode()
 """Takes the read set. It is for the commit of a task, which any error rolls back."""
 

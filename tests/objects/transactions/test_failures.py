@@ -1,6 +1,7 @@
 """Whatever fails, a transaction writes all or nothing, and its error names the cause."""
 
 import asyncio
+import time
 from contextlib import contextmanager, suppress
 from multiprocessing.reduction import ForkingPickler
 from operator import methodcaller as call
@@ -12,7 +13,7 @@ from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, Replicated
 from raftkv.client.transaction import Attempt
 from raftkv.errors import InvalidRequest, ReplyError, Uncertain, UnderReplicated
 from raftkv.kv.size_limits import MAX_NAME_BYTES
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 TOO_LONG = "x" * (MAX_NAME_BYTES + 1)
 
@@ -74,6 +75,9 @@ def test_a_view_has_no_other_moments(client, operation, match):
         (call("eval", "return 1", 0), "EVAL"),
         (call("add", "nonsense"), "command"),
         (call("set", "todo", "x"), "cannot see"),
+        (call("mset", {"other": "x", "todo": "x"}), "cannot see"),
+        (call("rename", "other", "todo"), "cannot see"),
+        (call("add", "lmove", "other", "todo", "left", "left"), "cannot see"),
         (call("rpush", "other", *range(9_000)), "arguments"),
     ],
 )
@@ -122,6 +126,42 @@ def test_a_user_needs_neither_the_short_forms_nor_to_write_what_it_reads(node, c
             with limited.transaction() as t:
                 items.using(t)["n"] = source.using(t).get("n", 0) + 1
         assert items == {"n": 2}
+
+
+def test_a_denied_short_form_is_not_tried_again(node, client, monkeypatch):
+    sent, commit = [], Attempt.commit
+
+    def recorded(attempt, commands):
+        sent.append(commands[0].name)
+        return commit(attempt, commands)
+
+    monkeypatch.setattr(Attempt, "commit", recorded)
+    with log_in(node, "~* -evalsha") as limited:
+        for _ in range(4):
+            limited.transact(lambda t: ReplicatedCounter(limited, "n").using(t).add())
+    assert sent == ["EVAL", "EVALSHA", "EVAL", "EVAL", "EVAL"]
+
+
+def test_a_plain_command_may_have_the_name_of_an_object_as_a_value(client):
+    with client.transaction() as t:
+        t.set("last", "n")
+        ReplicatedCounter(client, "n").using(t).add()
+    assert client.mget(["last", "n"]) == [b"n", b"1"]
+
+
+@pytest.mark.parametrize("operation", [call("add"), call("set", 5)])
+def test_a_function_that_outlasts_the_timeout_is_named_as_the_cause(client, operation):
+    counter = ReplicatedCounter(client, "counter")
+    client.transact(lambda t: counter.using(t).add())
+
+    def slow(t):
+        end_s = time.monotonic() + 0.05
+        wait_until("the timeout", lambda: time.monotonic() > end_s)
+        operation(counter.using(t))
+
+    with pytest.raises(raftkv.Unavailable, match="slow work"):
+        client.transact(slow, timeout=0.05)
+    assert counter.get() == 1
 
 
 def test_a_flushed_script_is_sent_again(client):
