@@ -52,7 +52,7 @@ setting = $(BIN)/python -c 'import configparser; c = configparser.ConfigParser()
 .PHONY: help same-python install demo test test-slow storms test-repeat test-all test-lowest test-released test-deploy node-packages drills lint docs site simulate explore sweep mutants chaos fuzz torture bench against clean
 
 help:
-	@echo "make demo         three nodes on this machine: kill the leader, lose a state store, check every acknowledged write"
+	@echo "make demo         three nodes on this machine: kill the leader, undo a FLUSHALL, lose every disk and restore"
 	@echo "make test         the quick tests; PYTEST_ARGS='-k name' selects some"
 	@echo "make test-slow    the slow tests: simulator seeds, clusters of real processes (also: make storms)"
 	@echo "make test-repeat  the slow tests changed since BASE=HEAD, REPEATS=10 times beside a CPU load"
