@@ -147,9 +147,13 @@ class Topology:
         return f"node {self._identity.node} has founded its own cluster, and {hello.node} belongs to a different one"
 
     def _join_caller(self, hello: Hello) -> str:
-        """Start again to join the cluster of `hello`, if only that has data. Return the reason for refusing it now."""
+        """Start again to join the cluster of `hello`, if only that has data. Return the reason for refusing it now.
+
+        The settings must list the caller, because an unrelated cluster may still dial a former member's address.
+        """
         name = self._identity.node
-        if not self._is_empty() or hello.origin == UNKNOWN_ORIGIN or hello.cluster_name != self._identity.cluster_name:
+        is_listed = hello.cluster_name == self._identity.cluster_name and hello.node in (self._settings.cluster or ())
+        if not is_listed or not self._is_empty() or hello.origin == UNKNOWN_ORIGIN:
             return f"node {hello.node} {OTHER_CLUSTER} {hello.cluster_id.hex()}, and node {name} lists other members"
         if not self._stop.is_set():
             self._join_through(hello, f"{hello.node} counts {name} as a member; joining its cluster")

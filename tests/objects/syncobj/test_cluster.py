@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.objects.syncobj import FAIL_REASON, ReplDict, SyncObjException
+from raftkv.server.topology import Topology
 from raftkv_cli.devcluster.processes import HOST
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, MakeObject, addresses
@@ -108,6 +109,27 @@ def test_a_wiped_node_of_a_grown_cluster_may_start_first(make: MakeObject, tmp_p
     for place in set(places) - {places[wiped]}:
         start(place)
     assert first.add(sync=True, timeout=SECONDS) == 2
+
+
+@pytest.mark.long
+def test_a_new_cluster_may_reuse_an_address_that_another_still_dials(
+    make: MakeObject, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    places = addresses(4)
+    old = [make(own=place, others=places[:3], dynamicMembershipChange=True) for place in places[:3]]
+    assert old[0].add(sync=True, timeout=SECONDS) == 1
+    old[2].destroy_synchronous()
+    callers, answer = [], Topology._join_caller
+
+    def record(topology, hello):
+        callers.append(hello.node)
+        return answer(topology, hello)
+
+    monkeypatch.setattr(Topology, "_join_caller", record)
+    first = make(own=places[2], others=places[2:], dynamicMembershipChange=True)
+    wait_until("the old cluster dials", lambda: callers, SECONDS)
+    make(own=places[3], others=places[2:], dynamicMembershipChange=True)
+    assert first.add(sync=True, timeout=SECONDS) == 1
 
 
 @pytest.mark.long
