@@ -246,7 +246,7 @@ class Call:
             self._answer(item, answer)
             if item.open:
                 in_order = False
-                problem = problem or f"a node answered {str(answer)[:200]}"
+                problem = problem or f"a node answered {str(answer)[:500]}"
         unread = bool(answers) and _is_protocol_error(answers[-1])
         self.switch_node |= unread
         for item in self._sent[len(answers) :]:

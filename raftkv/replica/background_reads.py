@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raftkv.errors import StorageError
 from raftkv.kv.command import Command
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.state_machine import KvMachine, MachineView
@@ -16,11 +17,15 @@ class BackgroundReads:
     Args:
         runtime: runs the reads.
         serves: returns whether a state machine may still serve reads. If not, the result is discarded.
+        failed: returns the reply to a read that the store could not serve, or raises the error.
     """
 
-    def __init__(self, runtime: Runtime, serves: Callable[[KvMachine], bool]) -> None:
+    def __init__(
+        self, runtime: Runtime, serves: Callable[[KvMachine], bool], failed: Callable[[StorageError], Reply]
+    ) -> None:
         self._runtime = runtime
         self._serves = serves
+        self._failed = failed
         self._views: set[MachineView] = set()
 
     def run(self, machine: KvMachine, command: Command, done: Callable[[Reply], None]) -> None:
@@ -32,6 +37,8 @@ class BackgroundReads:
             self._views.discard(view)
             if not self._serves(machine):
                 done(Failure("CLUSTERDOWN", "this node replaced its state during the read; try again"))
+            elif isinstance(result, StorageError):
+                done(self._failed(result))
             elif isinstance(result, BaseException):
                 raise result
             else:

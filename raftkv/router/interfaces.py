@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from raftkv.codec.status import ShardStatus
-from raftkv.errors import InvalidRequest, InvalidSettings
+from raftkv.errors import InvalidRequest, InvalidSettings, StorageError
 from raftkv.kv.batch import Batch, WallOffsets
 from raftkv.kv.command import Command
 from raftkv.kv.growth import GrowthLimit
@@ -206,6 +206,9 @@ class ReplicaInterface(Protocol):
 
     def read_in_background(self, command: Command, done: Callable[[Reply], None]) -> None:
         """Execute a slow read in another thread, on a consistent view of the current state. `done` is called later."""
+
+    def read_failed(self, error: StorageError) -> Reply:
+        """Return the reply to a client's read that raised `error`, or raise that if it stops the node."""
 
 
 class ClockInterface(Protocol):

@@ -114,7 +114,7 @@ class Exports:
         """Return the next page of the export of `reader`. After the last one, end the export and return None.
 
         Raises:
-            InvalidRequest: `reader` has no export.
+            InvalidRequest: `reader` has no export, or the page needs a deleted file.
             Unavailable: the export has failed.
             StorageError: the store cannot be read.
         """
@@ -131,8 +131,9 @@ class Exports:
             if not self._replica.survives(error):
                 raise
             self.end(reader)
-            raise Unavailable(
-                "part of the state was in deleted files that this node had not opened; restore an earlier backup"
+            raise InvalidRequest(  # not `Unavailable`, because a retry cannot succeed
+                "part of the state was in deleted files that this node had not opened. Before it stops, read the keys "
+                "that you need with a client; restore the rest from an earlier backup"
             ) from error
         if found is None:
             self.end(reader)

@@ -2,17 +2,18 @@
 
 import os
 import shutil
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 from click.testing import CliRunner
 
 from raftkv import ReplicatedDict
-from raftkv.errors import RaftkvError, Unavailable
+from raftkv.errors import RaftkvError, ReplyError, Unavailable
 from raftkv.server import deleted_files, next_start
 from raftkv.server.startup import data_directory
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.missing_files import missing_state_files
+from raftkv.storage.state.rocksdb import RocksStore
 from raftkv.storage.wal.wal import Wal, WalSettings
 from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at
@@ -68,7 +69,7 @@ def test_a_program_can_carry_its_data_to_a_new_node(site, delete, shared):
         items["tea"] = 1
         delete(directory)
         wait_for_loss(node)
-        with pytest.raises(Unavailable, match="read and save the data"):
+        with pytest.raises(Unavailable, match=r"read and save the data.*to a new node"):
             node.client.within(1).set("late", 1)
         node._live_run().connect().close()  # as another thread would
         saved = dict(items)
@@ -108,6 +109,35 @@ def test_the_only_voter_survives_the_errors_that_come_before_the_timer(site, mon
     assert node.client.get("first") == b"small"
     assert all(node.client.get(key) == value for key in written)
     node.client.execute("RAFTKV.BACKUP", "BEGIN")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "read", [("GET", "large"), ("MGET", "key", "large"), ("EVAL", "return redis.call('GET', 'large')", 0)]
+)
+def test_a_read_of_a_lost_value_does_not_stop_the_only_voter(site, read):
+    with site.node(history_ms=0) as node:
+        node.client.set("large", os.urandom(40_000))
+        compact(node)
+    node = site.node(history_ms=0).start()
+    empty(site.root / "n1")
+    with pytest.raises((ReplyError, Unavailable), match="was deleted"):
+        node.client.within(2).execute(*read)
+    assert node.client.get("key") == b"7"
+
+
+@pytest.mark.long
+def test_a_reopened_store_can_read_all_its_deleted_tables(tmp_path):
+    path, rows = tmp_path / "state", {b"k%02d" % number: b"value" for number in range(40)}
+    with closing(RocksStore(path)) as store:
+        for key, value in rows.items():
+            store.write({key: value})
+            store.flush()
+    with closing(RocksStore(path)) as store:
+        assert len(store.data_files()) > 16
+        for table in path.glob("*.sst"):
+            table.unlink()
+        assert dict(store.scan(b"k", b"l")) == rows
 
 
 @pytest.mark.long

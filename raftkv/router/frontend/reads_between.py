@@ -23,6 +23,7 @@ from collections.abc import Callable
 from itertools import chain, islice
 from typing import Final, cast
 
+from raftkv.errors import StorageError
 from raftkv.kv.command import Command, Kind, Read, Trait
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.short_read import MAX_ELEMENTS, ShortRead, as_short_read, may_be_limit_error
@@ -213,6 +214,8 @@ class ReadsBetweenWrites:
             reply = machine.read(_Trial(read))
         except TooSlowForLoop:
             return SHORT_ELEMENTS, False
+        except StorageError as error:
+            reply = self._replica.read_failed(error)
         local.lookups, local.misses = counted  # an estimate is neither a hit nor a miss
         size, visits = reply_bytes(reply), (machine.read_bytes - before) // VISIT_BYTES
         elements = READ_ELEMENTS + visits + min(size, self._max_bytes) // _BYTES_PER_ELEMENT

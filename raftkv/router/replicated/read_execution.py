@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import Final, cast
 
+from raftkv.errors import StorageError
 from raftkv.kv.command import Command, Read
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import Failure, Reply, reply_bytes
@@ -126,6 +127,8 @@ class ReadExecutor:
             reply = machine.read(command, clock_ms)
         except TooSlowForLoop:
             reply = NO_LOCAL_READ
+        except StorageError as error:
+            reply = self._replica.read_failed(error)
         return reply, machine.read_bytes - before
 
     def size_of(self, command: Command) -> int:
@@ -138,6 +141,8 @@ class ReadExecutor:
             return reply if isinstance(reply, int) else reply_bytes(reply)
         except TooSlowForLoop:
             return READ_BYTES_PER_ITERATION
+        except StorageError as error:
+            return reply_bytes(self._replica.read_failed(error))
         finally:
             local.lookups, local.misses = counted  # an estimate is neither a hit nor a miss
 
@@ -224,6 +229,9 @@ class ReadExecutor:
             reads.commands = []
         except TooSlowForLoop:
             self._execute_slow(reads, reads.commands[0])
+        except StorageError as error:
+            connection.reads_answered(reads.ticket, [self._replica.read_failed(error)])
+            reads.commands = []
         self._spent_bytes[connection] = connection.read_bytes = read_bytes = machine.read_bytes - before
         self._budget_bytes -= read_bytes
 
@@ -311,13 +319,18 @@ class ReadExecutor:
         machine = self._replica.machine
         read = machine.read
         replies: list[Reply] = []
-        if len(commands) > 1 and (replies := machine.read_gets(commands, max_read_bytes)):
-            commands = () if machine.read_bytes > max_read_bytes else commands[len(replies) :]
+        try:
+            if len(commands) > 1 and (replies := machine.read_gets(commands, max_read_bytes)):
+                commands = () if machine.read_bytes > max_read_bytes else commands[len(replies) :]
+        except StorageError as error:
+            self._replica.read_failed(error)  # if the node survives, the loop finds which reads fail
         for command in commands:
             try:
                 replies.append(read(command, clock_ms))
             except TooSlowForLoop:
                 break
+            except StorageError as error:
+                replies.append(self._replica.read_failed(error))
             if machine.read_bytes > max_read_bytes or replies[-1] is MUST_WAIT:
                 break
         return replies

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec import structs
 
+from raftkv.errors import StorageError
 from raftkv.kv.batch import Batch, SessionBatch
 from raftkv.kv.commands.functions import CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import SCRIPT_MARKER, Eval
@@ -98,6 +99,10 @@ class DryRuns:
                 machine.faults.extend(run.faults)
                 delays_ms = run.delays_ms or None
                 done(structs.replace(batch, scripts=run.records, effects=run.effects, script_delays_ms=delays_ms))
+            elif isinstance(error, StorageError):
+                replica.read_failed(error)  # a node that survives this refuses to propose the batch
+                self.cancel()
+                done(structs.replace(batch, scripts=[]))
             else:
                 raise error
 

@@ -91,6 +91,7 @@ _MANIFEST_BYTES_PER_FILE: Final = 1 << 10
 """RocksDB begins a new MANIFEST at the larger of these sizes. Reading one holds the GIL for up to 20 ms per MiB. The
 record of a file takes about 200 bytes, and a MANIFEST that the live files alone fill is rewritten at every flush."""
 
+_TABLES_OPEN_AT_START: Final = 16
 _LINK_ATTEMPTS: Final = 3
 _STALL_PAUSE_SECONDS: Final = 0.05
 
@@ -173,6 +174,18 @@ class RocksStore:
         except StorageError:
             self.close()
             raise
+        self._open_tables(settings.max_open_files)
+
+    def _open_tables(self, limit: int) -> None:
+        """Have RocksDB open up to `limit` tables, so that a backup can read them if another program deletes them.
+
+        It keeps the tables that it writes open, but opens only a few of the existing ones until they are read.
+        """
+        tables = self._database.live_files()
+        if len(tables) > _TABLES_OPEN_AT_START:
+            for table in tables[:limit]:
+                start = table["start_key"] or b""
+                self._iterator(start, start + b"\0", _MAX_SKIPPED).seek(start)
 
     def _follow_version(self, position_row: bytes | None) -> None:
         """Begin to use blob files if the state has reached a version that has them."""
