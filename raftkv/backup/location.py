@@ -115,6 +115,14 @@ def reported(location: Location, action: str) -> Iterator[None]:
         raise BackupError(f"cannot {action} {location}: {redacted(reason) or type(error).__name__}") from error
 
 
+def check_exists(location: Location) -> None:
+    """Raise `BackupError` unless the destination `location` exists. Creating it would hide a missing mount."""
+    with reported(location, "list"):
+        location.names()  # first, because only this distinguishes a denied request from a missing bucket
+        if not location.exists():
+            raise BackupError(f"{location} does not exist; mount it, correct backup_to, or create it for a first start")
+
+
 class LocalDirectory:
     """A `Location` on this machine."""
 

@@ -13,14 +13,14 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.backup.archive import Progress
-from raftkv.backup.location import Location, reported
+from raftkv.backup.location import Location, check_exists, reported
 from raftkv.backup.manifest import MANIFEST_FILE, Source
 from raftkv.backup.pages import DATA_FILE, pages_of
 from raftkv.backup.retention import BackupSet
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.header import LOG_NAME, Header, log_name
 from raftkv.continuous.log import Log
-from raftkv.continuous.replay import Replay
+from raftkv.continuous.replay import Replay, emptiness_of
 from raftkv.errors import BackupError
 from raftkv.kv.store import Rows
 
@@ -31,10 +31,7 @@ def find_newest(
     location: Location, passphrase: bytes | None, cluster_name: str, warn: Callable[[str], None]
 ) -> Replay | None:
     """Return the newest state in `location`, or None if it holds no backup. Blocks, and raises `BackupError`."""
-    with reported(location, "list"):
-        location.names()  # first, because only this distinguishes a denied request from a missing bucket
-        if not location.exists():
-            raise BackupError(f"{location} does not exist; correct backup_to, or create it for a first start")
+    check_exists(location)
     catalog = Catalog(location, passphrase)
     if not catalog.unreadable and all(log.is_empty() and not log.ancestors for log in catalog.logs.values()):
         if (other := _find_other_backup(location, depth=2)) is not None:
@@ -42,6 +39,8 @@ def find_newest(
                 f"{other} is a backup, but not a complete scheduled one in backup_to itself; correct backup_to, restore "
                 "it with `raftkv backup restore`, or move it away"
             )
+        for log in catalog.logs.values():
+            warn(f"{emptiness_of(log)}. The node starts empty")
         return None
     replay = Replay(catalog, catalog.choose()[0], None, warn)
     if replay.source.cluster_name != cluster_name:

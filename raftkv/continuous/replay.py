@@ -51,6 +51,9 @@ class Replay:
         unreadable = {name: error for name, error in catalog.unreadable.items() if short_id(name) == short_id(log.name)}
         for error in unreadable.values():
             warn(error)
+        for heir in catalog.logs.values():
+            if moment is None and heir.ancestors and heir.ancestors[0].log == log.name and heir.is_empty():
+                warn(f"{emptiness_of(heir)}. The restore uses the earlier log {log.name}")
         self._unreadable = unreadable if moment is None else {}
         self.plan = make_plan(log, moment, warn)
         self._base = None if self.plan.base is None else log.open_base(self.plan.base)
@@ -99,6 +102,11 @@ class Replay:
         """Rebuild the state in a temporary directory."""
         with tempfile.TemporaryDirectory(prefix="raftkv-") as work, closing(LoadingStore(Path(work, "state"))) as store:
             self.load(store, progress)
+
+
+def emptiness_of(log: Log) -> str:
+    """Return the warning for an empty log. It is no error, because a node that is killed as it starts leaves one."""
+    return f"{log.location} holds no backup: its node stopped before the first upload, or its files were deleted"
 
 
 def absolute(moment: Time) -> Time:

@@ -4,6 +4,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from raftkv.errors import BackupError, InvalidSettings
 from tests.backup.samples import PASSPHRASE, backed_up, filled
@@ -93,6 +94,25 @@ def test_a_backup_that_cannot_be_used_is_refused(tmp_path, backups):
     assert_refused(tmp_path / "c", backups, "cluster_name", cluster_name="other")
     max(backups.glob("*/data.bin")).write_bytes(b"?")
     assert_refused(tmp_path / "c", backups, "truncated")
+
+
+@pytest.mark.parametrize(
+    ("runs", "keeps_full_backup", "warning"),
+    [(1, False, "The node starts empty"), (2, False, "uses the earlier log"), (2, True, "has no pieces")],
+)
+def test_a_log_that_lost_all_its_pieces_gives_a_warning(tmp_path, backups, runs, keeps_full_backup, warning):
+    for run in range(runs):
+        earlier = {*backups.glob("*/*")}
+        count_run(tmp_path / str(run), backups)
+    for path in {*backups.glob("*/*")} - earlier:
+        if path.is_dir():
+            shutil.rmtree(path)
+        elif path.name != "header" and not keeps_full_backup:
+            path.unlink()
+    with capture_logs() as events:
+        assert count_run(tmp_path / "last", backups) == runs
+    [reason] = [event["reason"] for event in events if event["event"] == "restore_warning"]
+    assert warning in reason
 
 
 def test_a_directory_with_data_is_not_touched_and_its_writes_are_a_fork(tmp_path, backups):
