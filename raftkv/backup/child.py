@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.backup.archive import Progress, no_progress
-from raftkv.backup.location import locate, no_warning, redacted
+from raftkv.backup.location import check_exists, locate, no_warning, redacted
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
 from raftkv.backup.urls import is_s3_or_sftp
@@ -45,10 +45,13 @@ class Destination(Struct, frozen=True):
     cluster_name: str
     cluster_id: str
     origin: Origin
+    must_exist: bool = False
 
     def open(self, warn: Callable[[str], None] = no_warning) -> BackupSet:
         """Return the backups, in this process. Warns and raises like `locate`."""
         location = locate(self.where, what="the backup destination", warn=warn)
+        if self.must_exist:
+            check_exists(location)
         return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
 
 

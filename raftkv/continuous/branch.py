@@ -10,7 +10,7 @@ from typing import Final
 
 from raftkv.continuous.entries import Entries
 from raftkv.continuous.pieces import ROOT, Content, Piece, Point
-from raftkv.continuous.requests import Add, Caller, ListBases, ReadTip
+from raftkv.continuous.requests import Add, Caller, Has, ListBases, ReadTip
 
 _TIPS_TRIED: Final = 8
 
@@ -29,6 +29,16 @@ class Branch:
         self._destination = destination
         self.tip, self.end = self._find_tip(entries) or self._begin(entries)
         self.first = self.end.index
+        self._first_tip = self._checked_tip = self.tip
+
+    def continues(self, other: Branch) -> bool:
+        """Return whether this branch began at the tip of `other`, or at the piece after it."""
+        return other.tip.id in (self._first_tip.id, self._first_tip.parent)
+
+    def is_still_stored(self) -> bool:
+        """Return False if the destination may have been emptied or replaced since the last call. Uploads do not tell."""
+        pieces, self._checked_tip = {self._checked_tip, self.tip}, self.tip
+        return self._destination.call(Has(pieces))
 
     def extend(self, entries: Entries) -> bool:
         """Upload the next piece. Return False if the history no longer has its entries."""

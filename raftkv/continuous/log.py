@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from raftkv.backup.archive import Backup
-from raftkv.backup.location import Location, reported
+from raftkv.backup.location import Location, check_exists, reported
 from raftkv.backup.manifest import Source
 from raftkv.backup.retention import name_of
 from raftkv.continuous.header import HEADER_FILE, Ancestor, Header, decode_header, encode_header
@@ -94,6 +94,13 @@ class Log:
         """Return the newest piece, which may be damaged."""
         return next(self.newest_first(), None)
 
+    def has(self, piece: Piece) -> bool:
+        """Return whether the file of `piece` exists now, without downloading it."""
+        directory = directory_of(piece, self.location)
+        with reported(directory, f"read {piece} in"), suppress(FileNotFoundError), directory.read(str(piece)):
+            return True
+        return False
+
     def read(self, piece: Piece) -> Content:
         """Return the checked content of `piece`."""
         return self.decode(piece, download(self.location, piece))
@@ -162,6 +169,7 @@ class Log:
                 if self._made_period == piece.clock_ms // PERIOD_MS:
                     directory.put(str(piece), data)
                 else:
+                    check_exists(self.root)
                     with directory.create(str(piece)) as file:
                         file.write(data)
         except BackupError:

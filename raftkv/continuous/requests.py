@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 from msgspec import Struct
 
-from raftkv.backup.location import Location, check_location, locate
+from raftkv.backup.location import Location, check_exists, check_location, locate
 from raftkv.backup.manifest import Source
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.header import Header, log_name
@@ -73,14 +73,17 @@ class Preload(Struct, frozen=True, tag=True):
 
 
 class Open(Struct, frozen=True, tag=True):
-    """Connects, and makes sure that the log has its header."""
+    """Connects, and makes sure that the log has its header. With `must_exist`, it does not create the destination."""
 
     result: ClassVar[Any] = None
     header: Header
+    must_exist: bool = False
 
     def run(self, session: Session) -> None:
         session.header = self.header
         session.log = Log(session.connect(), log_name(self.header.source), session.passphrase, session.keys)
+        if self.must_exist:
+            check_exists(session.log.root)
         session.log.write_header(self.header)
 
 
@@ -118,6 +121,16 @@ class Add(Struct, frozen=True, tag=True):
 
     def run(self, session: Session) -> Piece:
         return session.log.add(self.parent, self.content)
+
+
+class Has(Struct, frozen=True, tag=True):
+    """Returns whether all of `pieces` exist."""
+
+    result: ClassVar[Any] = bool
+    pieces: set[Piece]
+
+    def run(self, session: Session) -> bool:
+        return all(map(session.log.has, self.pieces))
 
 
 class Findings(Struct, frozen=True):
@@ -171,4 +184,4 @@ class Prune(Struct, frozen=True, tag=True):
         return [] if self.keep is None else prune_ancestors(catalog, session.header, self.keep)
 
 
-AnyRequest = Preload | Open | ReadTip | ListBases | Add | Audit | Prune
+AnyRequest = Preload | Open | ReadTip | ListBases | Add | Has | Audit | Prune

@@ -22,7 +22,7 @@ from raftkv.continuous.branch import Branch
 from raftkv.continuous.entries import Entries
 from raftkv.continuous.lag import Lag
 from raftkv.continuous.pieces import Point
-from raftkv.continuous.requests import Open, Preload
+from raftkv.continuous.requests import Preload
 from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError, RaftkvError, Unavailable
 from raftkv.history.keeper import Keeper
@@ -38,6 +38,9 @@ TIMEOUT_S = 10.0
 """The first time limit of an upload."""
 FINISH_S = 8.0
 """How long a stopping node waits for its last upload."""
+CHECK_EVERY_S = 10.0
+"""How often a leader that uploads checks that its last pieces are still there."""
+IDLE_CHECK_EVERY_S = 60.0
 _FIRST_RETRY_S: Final = 0.25
 _LONGEST_RETRY_S: Final = 5.0
 _REPEAT_EVENT_S: Final = 60.0
@@ -82,6 +85,8 @@ class LogUploader:
         """The failures that were due to the destination."""
         self._failure = ""
         self._logged_s = 0.0
+        self._checked_s = time.monotonic()
+        self._needs_last_check = False
 
     def start(self) -> None:
         """Start the thread. The history must have started, and the node must not have applied an entry yet."""
@@ -104,9 +109,11 @@ class LogUploader:
 
     async def finish(self) -> None:
         """Upload the rest, within `FINISH_S`. The node has stopped serving clients."""
+        self._needs_last_check = self._is_unfinished() or not self._upkeep.needs_new_child()
         self._hurry.set()
+        self._wake.set()
         end_s, max_refusals = time.monotonic() + FINISH_S, self._refusals + _LAST_ATTEMPTS
-        while self._is_unfinished():
+        while (self._needs_last_check and self._leads_log()) or self._is_unfinished():
             if time.monotonic() >= end_s or self._refusals >= max_refusals:
                 break
             await asyncio.sleep(_POLL_S)
@@ -129,6 +136,12 @@ class LogUploader:
         if self._replica.role is Role.LEADER:
             return self.backed_up_index() < self._due_index
         return max(self._done_index, self.backed_up_index()) < self._due_index
+
+    def _leads_log(self) -> bool:
+        return self._replica.role is Role.LEADER and self._due_index > 0 and self._has_log()
+
+    def _is_check_due(self, every_s: float) -> bool:
+        return self._leads_log() and (self._needs_last_check or time.monotonic() >= self._checked_s + every_s)
 
     def _applied(self, entry: Entry) -> None:
         replica = self._replica
@@ -167,13 +180,16 @@ class LogUploader:
                 worker.call(Preload())
             retry_s = 0.0
             while not self._schedule.is_stopping():
-                if self._due_index <= self._done_index or not self._has_log():
-                    self._wake.wait()
+                is_idle = self._due_index <= self._done_index or not self._has_log()
+                if is_idle and not self._is_check_due(IDLE_CHECK_EVERY_S):
+                    self._wake.wait(CHECK_EVERY_S)
                     self._wake.clear()
                     continue
                 next_s = time.monotonic() + self._interval_ms / 1000
                 try:
                     self._upload(worker)
+                    if self._is_check_due(CHECK_EVERY_S):
+                        self._check(worker)
                     retry_s = 0.0
                 except Exception as error:
                     if self._schedule.is_stopping():
@@ -189,7 +205,7 @@ class LogUploader:
         if self._branch is None or self._branch_term != self._led_term:
             self._branch, self._branch_term = None, self._led_term
             self._upkeep.follow(None)
-            worker.call(Open(self._upkeep.header()))
+            worker.call(self._upkeep.open_request())
         entries = self._entries()
         if (branch := self._branch) is None:
             branch = self._branch = Branch(worker, entries)
@@ -201,6 +217,14 @@ class LogUploader:
         self._done_index, self._failure = branch.end.index, ""
         self._upkeep.follow(branch)
         return None
+
+    def _check(self, worker: Worker) -> None:
+        """Begin a new branch if pieces have gone. Its audit then has a full backup made, if one is needed."""
+        if self._branch is not None and not self._branch.is_still_stored():
+            self._upkeep.forget()
+            self._branch, self._done_index, self._reported_index = None, 0, 0
+            self._upload(worker)
+        self._checked_s, self._needs_last_check = time.monotonic(), False
 
     def _entries(self) -> Entries:
         def flush() -> tuple[Point, int]:
@@ -221,6 +245,7 @@ class LogUploader:
             self._replica.events.error("backup_log_failed", reason=str(error), exc_info=unexpected)
         self._branch, self._failure = None, str(error) or type(error).__name__
         self._failures += 1
+        self._done_index, self._needs_last_check = 0, False  # even an idle leader retries
         if self._replica.role is not Role.LEADER:
             self._done_index = due_index
         elif isinstance(error, BackupError):

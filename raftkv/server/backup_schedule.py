@@ -168,7 +168,8 @@ class BackupSchedule:
     @contextmanager
     def _open_backups(self) -> Iterator[BackupSet | ChildBackupSet]:
         identity, origin = self._identity, self.on_loop(self._exports.origin)
-        destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin)
+        must_exist = self._settings.restore_if_empty
+        destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin, must_exist)
         if self.uses_child or (self.upkeep is not None and only_child_reaches(self._where)):
             with closing(ChildBackupSet(destination)) as self._child:
                 for warning in self._child.warnings():

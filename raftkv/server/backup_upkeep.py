@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
+from raftkv.backup.child import only_child_reaches
 from raftkv.backup.manifest import Source
 from raftkv.continuous.branch import Branch
 from raftkv.continuous.header import Ancestor, Header
@@ -65,9 +66,14 @@ class LogUpkeep:
         where, key, schedule = self._settings.backup_to or "", self._settings.backup_key, self._schedule
         return Worker(where, key, timeout_s, schedule.is_stopping, in_child=schedule.uses_child)
 
-    def header(self) -> Header:
-        """Return the header of the node's log. Call it off the event loop."""
-        return Header(self._schedule.on_loop(self._describe), self._ancestors)
+    def open_request(self) -> Open:
+        """Return the request that opens the node's log. Call it off the event loop."""
+        header = Header(self._schedule.on_loop(self._describe), self._ancestors)
+        return Open(header, must_exist=self._settings.restore_if_empty)
+
+    def needs_new_child(self) -> bool:
+        """Return whether a request would take seconds, because the program is exiting."""
+        return only_child_reaches(self._settings.backup_to or "")
 
     @property
     def backed_up_index(self) -> int:
@@ -83,8 +89,15 @@ class LogUpkeep:
     def follow(self, branch: Branch | None) -> None:
         """Note that the uploader has caught up on `branch`, or has left its branch. Thread-safe."""
         if branch is not self._branch:
+            if branch is not None and (based := self._based) is not None and branch.continues(based):
+                self._based = branch  # its audit may have to wait for a full backup that hangs
             self._branch = branch
             self._schedule.wake()
+
+    def forget(self) -> None:
+        """Count nothing as backed up until the next audit or full backup. Thread-safe."""
+        self._branch = self._based = self._before_backup = None
+        self._backup_index = 0
 
     def request_backup(self, index: int) -> None:
         """Have a full backup made, in place of the entries up to `index` that cannot be read. Thread-safe."""
@@ -145,7 +158,7 @@ class LogUpkeep:
 
     def _call(self, request: Request[_Result]) -> _Result:
         try:
-            self._worker.call(Open(self.header()))
+            self._worker.call(self.open_request())
             return self._worker.call(request)
         finally:
             self._worker.free_memory()

@@ -82,6 +82,9 @@ class Directory:
     def for_thread(self):
         return self
 
+    def exists(self):
+        return True
+
     def _below(self):
         return [path.removeprefix(self._prefix) for path in self._bucket.files if path.startswith(self._prefix)]
 

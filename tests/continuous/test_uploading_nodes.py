@@ -7,6 +7,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from raftkv.backup.location import LocalDirectory
+from raftkv.backup.retention import BackupSet
+from raftkv.continuous import log
+from raftkv.errors import BackupError
 from raftkv.server import backup_log
 from tests.backup.restored_nodes import restored, run
 from tests.continuous.nodes import logging_node, report, verified, wait_for_backup
@@ -86,6 +89,78 @@ def test_a_destination_that_was_emptied_is_filled_again(tmp_path):
         shutil.move(tmp_path / "backups", tmp_path / "gone")
         node.client.set("key", "value")
         assert wait_for_backup(node) <= verified(tmp_path / "backups")
+
+
+def delete_files(directory):
+    """Uploads continue to succeed, as in a bucket that was emptied."""
+    for path in directory.rglob("*"):
+        if path.is_file():
+            path.unlink()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("later_writes", [0, 1])
+@pytest.mark.parametrize("noticed", ["while it runs", "as it stops"])
+def test_a_leader_notices_that_its_files_were_deleted(tmp_path, monkeypatch, noticed, later_writes):
+    backups = tmp_path / "backups"
+    monkeypatch.setattr(backup_log, "CHECK_EVERY_S", 0.05 if noticed == "while it runs" else 3600)
+    with logging_node(tmp_path / "data", backups) as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        node.client.incr("writes")
+        wait_for_backup(node)
+        delete_files(backups)
+        for _ in range(later_writes):
+            node.client.incr("writes")
+        if noticed == "while it runs":
+            monkeypatch.setattr(backup_log, "IDLE_CHECK_EVERY_S", 0.05)
+            eventually(lambda: [*backups.glob("*/manifest.json" if later_writes else "*/*/*")])
+    with restored(backups, tmp_path / "restored") as node:
+        assert int(node.client.get("writes")) == 1 + later_writes
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("period_ms", [1, log.PERIOD_MS])
+def test_a_node_that_restores_itself_waits_for_a_missing_mount(tmp_path, monkeypatch, period_ms):
+    monkeypatch.setattr(log, "PERIOD_MS", period_ms)
+    backups = tmp_path / "backups"
+    backups.mkdir()
+    with logging_node(tmp_path / "data", backups, restore_if_empty=True) as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+        node.client.set("key", "early")
+        wait_for_backup(node)
+        backups.rename(tmp_path / "unmounted")
+        node.client.set("key", "last")
+        eventually(lambda: "does not exist" in report(node).problem)
+        assert report(node).lag_ms
+    with capture_logs() as events, logging_node(tmp_path / "data", backups, restore_if_empty=True):
+        eventually(lambda: "backup_failed" in [event["event"] for event in events])
+        assert not backups.exists()
+        (tmp_path / "unmounted").rename(backups)
+    with restored(backups, tmp_path / "restored") as node:
+        assert node.client.get("key") == b"last"
+
+
+@pytest.mark.long
+def test_the_lag_ends_after_an_outage_although_a_full_backup_still_hangs(tmp_path, monkeypatch, destination_works):
+    monkeypatch.setattr(backup_log, "TIMEOUT_S", 0.3)
+    hangs, released = threading.Event(), threading.Event()
+
+    def hang(*arguments):
+        hangs.set()
+        released.wait()
+        raise BackupError("timed out")
+
+    with logging_node(tmp_path / "data", tmp_path / "backups", backup_every_ms=1000) as node:
+        eventually(lambda: node._run._server._io.backups.upkeep._based)
+        monkeypatch.setattr(BackupSet, "add", hang)
+        try:
+            eventually(hangs.is_set)
+            destination_works.clear()
+            eventually(lambda: node.client.incr("writes") and "did not answer" in report(node).problem)
+            destination_works.set()
+            assert wait_for_backup(node) <= verified(tmp_path / "backups")
+        finally:
+            released.set()
 
 
 @pytest.mark.long
