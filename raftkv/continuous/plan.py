@@ -177,10 +177,14 @@ def _plan_place(log: Log, place: Place) -> Plan:
 
 def _piece_with(log: Log, place: Place) -> Piece:
     problem = f"{log.location} does not hold position {place}"
+    other_key = None
     for piece in log.newest_first():
         if piece.after < place.index <= piece.last:
             try:
                 log.read(piece)
+            except OtherKey as error:  # a leader with a new passphrase uploads earlier entries again
+                other_key = error
+                continue
             except TornPiece as error:
                 if all(other.parent != piece.id for other in log.oldest_first(piece.clock_ms - 1)):
                     continue
@@ -190,6 +194,9 @@ def _piece_with(log: Log, place: Place) -> Piece:
                 problem = str(error)
                 break
             return piece
+    else:
+        if other_key is not None:
+            raise other_key
     raise Break(problem, place.index - 1)
 
 

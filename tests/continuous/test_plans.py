@@ -145,3 +145,16 @@ def test_a_new_passphrase_gets_a_new_full_backup():
     for key in None, b"another long passphrase":
         with pytest.raises(BackupError, match="--key-file"):
             cluster.bucket.restored(key=key)
+
+
+@pytest.mark.long
+def test_a_position_before_a_new_passphrase_stays_restorable():
+    cluster = Cluster()
+    cluster.back_up()
+    cluster.pieces(2)
+    before = cluster.state
+    cluster.key, cluster.branch = PASSPHRASE, None
+    cluster.pieces(1)
+    assert cluster.bucket.restored(Place(before[0])) == before
+    with pytest.raises(BackupError, match="--key-file"):
+        cluster.bucket.restored(Place(cluster.state[0]))
