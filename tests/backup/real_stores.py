@@ -76,6 +76,8 @@ def seaweedfs(directory, monkeypatch, stack):
     store.start()
     admin = s3fs.S3FileSystem(key="admin", secret="admin", endpoint_url=os.environ["AWS_ENDPOINT_URL"])
     admin.call_s3("create_bucket", Bucket="backups")
+    for _ in range(20):  # one of a new server's first writes can take longer than a stopping node waits
+        admin.pipe_file("backups/warm-up", bytes(500))
     return store
 
 
