@@ -184,6 +184,14 @@ class Versions:
         )
         return "; ".join(f"{action} {', '.join(sorted(nodes))}" for action, nodes in steps if nodes) or None
 
+    def is_expected(self, version: int) -> bool:
+        """Return whether the cluster reaches `version` by itself. Only a new cluster counts on missing reports."""
+        if self.obstacles(version) is not None:
+            return False
+        if self._machine().clock_ms == 0 or self._agreed() >= version:
+            return True
+        return any(report and report.applied_version >= version for report in self._member_reports().values())
+
     # The leader.
 
     def batch_version(self) -> int | None:

@@ -117,6 +117,9 @@ class VersionsInterface(Protocol):
     def proposed(self, version: int) -> None:
         """Record that this leader has appended a batch of `version`."""
 
+    def is_expected(self, version: int) -> bool:
+        """Return whether the cluster has reached `version`, or is about to."""
+
     def obstacles(self, version: int) -> str | None:
         """Describe what an operator must do before the cluster can reach `version`.
 

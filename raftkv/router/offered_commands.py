@@ -17,7 +17,7 @@ from raftkv.router.interfaces import ReplicaInterface
 def offered_specs(replica: ReplicaInterface) -> Mapping[str, Spec]:
     """Return the commands of the newest version that the cluster has, or reaches without an operator."""
     version = replica.machine.machine_version
-    while version < MACHINE_VERSION and replica.versions.obstacles(version + 1) is None:
+    while version < MACHINE_VERSION and replica.versions.is_expected(version + 1):
         version += 1
     return _specs_at(version)
 

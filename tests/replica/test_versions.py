@@ -185,6 +185,16 @@ def test_a_new_cluster_delays_its_first_batch_for_missing_reports():
     assert leader.versions.batch_version() == 1
 
 
+@pytest.mark.parametrize(("version", "is_expected"), [(1, False), (None, True)])
+def test_only_a_new_cluster_expects_a_version_while_a_report_is_missing(version, is_expected):
+    """At the end of an upgrade, the old leader is down. COMMAND must not list what is refused a moment later."""
+    leader = Leader(version)
+    leader.hear(n2=NEW)
+    assert leader.versions.is_expected(2) is is_expected
+    leader.hear(n3=NEW)
+    assert leader.versions.is_expected(2)
+
+
 def test_a_lagging_node_does_not_refuse_what_the_cluster_knows():
     """Another member has applied version 2, so this node's own limit no longer matters."""
     leader = Leader(limit=1)
