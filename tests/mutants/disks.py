@@ -103,7 +103,7 @@ def a_restart_keeps_the_log_that_a_drop_counted_as_free(patch: pytest.MonkeyPatc
     patch.setattr(StateDrop, "_known_committed", lambda drop: drop._raft.committed)
 
 
-@plant("full-disk", by=Simulations(("one snapshot",)))
+@plant("full-disk", by=Checks((test_state_drop.test_a_rebuilt_node_discards_its_queued_request_for_a_snapshot,)))
 def a_rebuilt_node_requests_another_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A request that was queued before the snapshot arrived is sent afterwards."""
     send = Replica._send

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import FileInfo, Health, SnapshotDone, SnapshotOffer
-from raftkv.raft.messages import Append, AppendResponse, InstallSnapshot
-from raftkv.raft.types import SnapshotMeta
+from raftkv.raft.messages import Append, AppendResponse, InstallSnapshot, SnapshotRequest
+from raftkv.raft.types import Entry, EntryKind, SnapshotMeta
 from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.replica.state_drop import DROPPED, StateDrop
@@ -374,3 +374,12 @@ def test_a_dropped_store_is_not_reopened_just_before_its_snapshot_is_installed(m
         harness.until("n3 installs a snapshot", lambda: bool(phases))
         assert phases == [StorePhase.CLOSED]
         harness.settle()
+
+
+def test_a_rebuilt_node_discards_its_queued_request_for_a_snapshot():
+    node = SingleReplica([Entry(1, 1, EntryKind.NOOP, b"")])
+    raft = node.replica.raft
+    raft.send(SnapshotRequest("n1", "n2", raft.term, raft.incarnation, DROPPED))
+    node.persist()
+    assert not any(isinstance(message, SnapshotRequest) for _, message in node.sent)
+    assert raft.dropped["request for a snapshot that has arrived since"] == 1
