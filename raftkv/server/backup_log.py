@@ -71,7 +71,7 @@ class LogUploader:
         self._health_of = health_of
         self._thread = NodeThread(target=self._run, name="raftkv-backup-log", daemon=True)
         self._wake = threading.Event()
-        self._hurry = threading.Event()
+        self._stopping = threading.Event()
         self._lag = Lag(monotonic_ms())
         self._led_term = self._branch_term = 0
         self._branch: Branch | None = None
@@ -110,7 +110,7 @@ class LogUploader:
     async def finish(self) -> None:
         """Upload the rest, within `FINISH_S`. The node has stopped serving clients."""
         self._needs_last_check = self._is_unfinished() or not self._upkeep.needs_new_child()
-        self._hurry.set()
+        self._stopping.set()
         self._wake.set()
         end_s, max_refusals = time.monotonic() + FINISH_S, self._refusals + _LAST_ATTEMPTS
         while (self._needs_last_check and self._leads_log()) or self._is_unfinished():
@@ -125,7 +125,7 @@ class LogUploader:
 
     def join(self) -> None:
         """Wait for the thread, once the node has halted. It does not wait for the destination."""
-        self._hurry.set()
+        self._stopping.set()
         self._wake.set()
         if self._thread.is_alive():
             self._thread.join()
@@ -197,7 +197,7 @@ class LogUploader:
                     self._failed(error)
                     retry_s = min(2 * retry_s or _FIRST_RETRY_S, _LONGEST_RETRY_S)
                     next_s = time.monotonic() + retry_s
-                if self._hurry.wait(next_s - time.monotonic()) and retry_s:
+                if self._stopping.wait(next_s - time.monotonic()) and retry_s:
                     time.sleep(_FIRST_RETRY_S)
 
     def _upload(self, worker: Worker) -> None:
@@ -250,5 +250,5 @@ class LogUploader:
             self._done_index = due_index
         elif isinstance(error, BackupError):
             self._refusals += 1
-        elif self._hurry.is_set() or self._replica.space.files_lost:  # the history will not come back
+        elif self._stopping.is_set() or self._replica.space.files_lost:  # the history will not come back
             self._upkeep.request_backup(due_index)

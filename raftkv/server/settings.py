@@ -341,7 +341,7 @@ class NodeSettings:
         default_ports: the settings, of peer and client, for which the node may choose other ports to stay alone.
         embedded: the node runs inside a program.
         undialed: the node has just listened as a founder must, and nothing has connected.
-        joins_caller: until it has data, the node joins a node in `cluster` that dials it, whoever founded that one.
+        joins_caller: until it has data, the node joins a node in `cluster` that dials it, however that one was founded.
         private: open no client port, so that only the node's own process can use it.
         trust_copy_syntax: how this node's user sets `trust_copy`, for the advice in an alarm. {} stands for the code.
         called: returns the name to use for a setting in errors. The caller knows where each setting came from.
