@@ -142,22 +142,13 @@ class Source:
     def page_size(self, key: bytes, length_command: str) -> PageSize:
         """Return the page size for reading all of the collection `key`."""
         length, size = self.measure(key, length_command)
-        if length_command == "LLEN":
-            return OrderedPageSize(self.free_bytes, length, size, self._free_bytes)
-        if length_command == "XLEN":
-            return self.stream_page_size(key, length, size)
+        if length_command in ("LLEN", "XLEN"):
+            return self.ordered_page_size(length, size)
         return PageSize(self.free_bytes, length, size)
 
-    def stream_page_size(self, key: bytes, length: int, size: int) -> PageSize:
-        """Return the page size for `length` entries of the stream `key`, which take `size` bytes."""
-        is_overstated = size > self._free_bytes and self._has_pending_or_deleted_entries(key)
-        return OrderedPageSize(self.free_bytes, length, size, size if is_overstated else self._free_bytes)
-
-    def _has_pending_or_deleted_entries(self, key: bytes) -> bool:
-        """MEMORY USAGE counts these too, so a size that the entries do not explain is no sign of large ones."""
-        if any(as_dict(group)[b"pending"] for group in self.call("XINFO", "GROUPS", key)):
-            return True
-        return as_dict(self.call("XINFO", "STREAM", key)).get(b"max-deleted-entry-id") not in (None, b"0-0")
+    def ordered_page_size(self, length: int, size: int) -> PageSize:
+        """Return the page size for `length` elements of a list or stream, which take `size` bytes."""
+        return OrderedPageSize(self.free_bytes, length, size, self._free_bytes)
 
     def libraries(self, listing: Sequence[Any]) -> dict[bytes, bytes]:
         """Return the code of the libraries in a reply to FUNCTION LIST, by name. Each takes a reply of its own."""

@@ -136,12 +136,12 @@ SHAPES = {
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("kind", ["list", "hash", "set", "zset", "stream"])
 def test_a_key_of_2_mb_takes_few_pages_that_fit_in_the_free_memory(tmp_path, kind, shape):
-    """All entries of the stream are pending, which MEMORY USAGE counts too."""
+    """Some entries of the stream are pending, which MEMORY USAGE counts too."""
     with running_redis(tmp_path) as server:
         server.pipeline([ADD[kind](number, os.urandom(size)) for number, size in enumerate(SHAPES[shape])])
         if kind == "stream":
             server.call("XGROUP", "CREATE", "k", "g", 0)
-            server.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">")
+            server.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 100, "STREAMS", "k", ">")
         used = ServerInfo(server.call("INFO", "memory")).number("used_memory")
         for maxmemory, max_pages in ((0, 40), (used + PAGE_BYTES, 200)):
             server.call("CONFIG", "SET", "maxmemory", maxmemory)
@@ -170,9 +170,19 @@ def measured_source(server):
         yield source, sizes
 
 
-@pytest.mark.parametrize("kind", ["list", "stream"])
-def test_adjacent_large_elements_fit_in_the_free_memory(tmp_path, kind):
+@pytest.mark.parametrize(
+    ("kind", "earlier"),
+    [
+        ("list", []),
+        ("stream", []),
+        ("stream", ["XADD k 1-1 f v", "XDEL k 1-1"]),
+        ("stream", ["XADD k 1-1 f v", "XGROUP CREATE k g 0", "XREADGROUP GROUP g c STREAMS k >", "XTRIM k MAXLEN 0"]),
+    ],
+)
+def test_adjacent_large_elements_fit_in_the_free_memory(tmp_path, kind, earlier):
     with running_redis(tmp_path) as server:
+        for command in earlier:
+            server.call(*command.split())
         server.pipeline([ADD[kind](0, os.urandom(size)) for size in [*[100] * 4000, *[100_000] * 30]])
         used = ServerInfo(server.call("INFO", "memory")).number("used_memory")
         server.call("CONFIG", "SET", "maxmemory", used + PAGE_BYTES)

@@ -142,7 +142,7 @@ class LargeKeys:
             return False
         new = min(wanted.added - found.added, wanted.length)
         new_bytes = size - int((wanted.length - new) * self._entry_bytes[key])
-        page_size = self._source.stream_page_size(key, new, new_bytes)
+        page_size = self._source.ordered_page_size(new, new_bytes)
         entries = entries_after(self._source, key, found.last, wanted.last, page_size)
         self._write(chain(end_changes(key, hashes, wanted.first, entries), [_set_counters(key, wanted)]))
         if read_counters(self._cluster, key) != wanted:  # entries between the ends were deleted
