@@ -20,7 +20,7 @@ import msgspec
 
 from raftkv.backup.child import ChildProcess, become_child, failure_reply, only_child_reaches, read_frame, write_frame
 from raftkv.backup.urls import is_s3_or_sftp
-from raftkv.continuous.requests import AnyRequest, Open, Request, Session
+from raftkv.continuous.requests import AnyRequest, Open, Preload, Request, Session
 from raftkv.errors import BackupError, Unavailable
 from raftkv.threads import NodeThread
 
@@ -98,7 +98,8 @@ class Worker:
         self._timeout_s = timeout_s
         self._is_stopping = is_stopping
         self._in_child = in_child
-        self._limits_s: dict[type, float] = {}
+        # `Preload` waits only for the CPU. Ending it would leave its work to the first upload after a failover.
+        self._limits_s: dict[type, float] = {Preload: _MAX_FACTOR * timeout_s}
         self._hung: list[_Runner] = []
         # Started in advance, because some Python versions cannot start a thread while the interpreter exits.
         self._runner: _Runner | None = self._new_runner(in_child=in_child)

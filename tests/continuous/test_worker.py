@@ -1,6 +1,7 @@
 """Requests in a child process, and several at once."""
 
 import threading
+import time
 from contextlib import closing
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from raftkv.continuous import parallel
 from raftkv.continuous.branch import Branch
 from raftkv.continuous.header import Header
-from raftkv.continuous.requests import Audit, Findings, Open, Prune
+from raftkv.continuous.requests import Audit, Findings, Open, Preload, Prune
 from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError
 from tests.backup.samples import PASSPHRASE
@@ -62,3 +63,10 @@ def test_a_child_that_hangs_is_replaced(s3):
         answers.set()
         worker.call(Open(Header(cluster.source)))
         assert Branch(worker, cluster.entries()).end == cluster.present
+
+
+@pytest.mark.long
+def test_loading_the_library_may_take_longer_than_an_upload(tmp_path, monkeypatch):
+    monkeypatch.setattr(Preload, "run", lambda request, session: time.sleep(1.5) or "loaded")
+    with closing(Worker(str(tmp_path), None, 1.0, lambda: False, in_child=False)) as worker:
+        assert worker.call(Preload()) == "loaded"
