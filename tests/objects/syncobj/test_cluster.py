@@ -48,7 +48,9 @@ def test_the_status_has_the_names_that_programs_read(three: list[Any]) -> None:
 def test_the_leadership_is_handed_over(make: MakeObject) -> None:
     """Only the leader can transfer, to the named node. Callbacks run in the caller's own ticks."""
     places, changes = addresses(2), []
-    objects = [make(own=place, others=places, onStateChanged=lambda *roles: changes.append(roles)) for place in places]
+    # With the tests' usual timeouts, a pause of 0.2 s would also move the leadership.
+    conf = {"raftMinTimeout": 2.0, "raftMaxTimeout": 3.0, "onStateChanged": lambda *roles: changes.append(roles)}
+    objects = [make(own=place, others=places, **conf) for place in places]
     leader = leader_of(objects)
     [other] = [one for one in objects if one is not leader]
     assert outcome(other.transferLeadership) == FAIL_REASON.NOT_LEADER
