@@ -23,11 +23,14 @@ class Branch:
     Attributes:
         first: the index at which it began. A full backup from there on is a base for the rest.
         tip: the last piece, which leads to the state `end`.
+        skipped: the entries between the log's earlier pieces and this branch, which no piece holds.
     """
 
     def __init__(self, destination: Caller, entries: Entries) -> None:
         self._destination = destination
+        self._stored_index = 0
         self.tip, self.end = self._find_tip(entries) or self._begin(entries)
+        self.skipped = range(self._stored_index + 1, self.tip.after + 1) if self._stored_index else range(0)
         self.first = self.end.index
         self._first_tip = self._checked_tip = self.tip
 
@@ -55,6 +58,7 @@ class Branch:
             if _confirmed(entries, end.index, end.digest):
                 return found
             tried.append(piece.id)
+            self._stored_index = max(self._stored_index, piece.last)
         return None
 
     def _begin(self, entries: Entries) -> tuple[Piece, Point]:

@@ -210,6 +210,9 @@ class LogUploader:
         if (branch := self._branch) is None:
             branch = self._branch = Branch(worker, entries)
             self._replica.events.info("backup_log_started", index=branch.first)
+            if skipped := branch.skipped:
+                reason = f"the entries {skipped[0]} to {skipped[-1]} left the history before they were uploaded"
+                self._replica.events.warning("backup_log_gap", reason=reason)
         while branch.end.index < entries.present.index:
             if not branch.extend(entries):
                 self._branch = None

@@ -197,3 +197,24 @@ def test_a_node_whose_directory_was_deleted_backs_up_what_it_has(tmp_path):
         eventually(lambda: node._run._server._node.replica.space.files_lost)
     with restored(tmp_path / "backups", tmp_path / "restored") as node:
         assert node.client.get("key") == b"value"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_purged", [False, True])
+def test_a_gap_is_logged_even_if_a_full_backup_follows_it(tmp_path, is_purged):
+    data, backups = tmp_path / "data", tmp_path / "backups"
+    with logging_node(data, backups) as node:
+        node.client.set("key", "uploaded")
+    uploaded = verified(backups)
+    with node_at(data, backup_to=backups, backup_every_ms=1000) as node:
+        node.client.set("key", "not uploaded")
+        if is_purged:
+            node.client.execute("RAFTKV.HISTORY", "PURGE")
+            eventually(lambda: node.client.incr("writes") and node.status().report.history.purged_index)
+        made = set()
+        eventually(lambda: made.add(node.status().report.last_backup_ms) or len(made) > 3)
+    with capture_logs() as events, logging_node(data, backups) as node:
+        node.client.set("key", "later")
+        wait_for_backup(node)
+    reasons = [event["reason"] for event in events if event["event"] == "backup_log_gap"]
+    assert [f"entries {uploaded + 1} to" in reason for reason in reasons] == [True] * is_purged
