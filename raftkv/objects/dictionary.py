@@ -500,6 +500,8 @@ class DictOperations(Replicated, Generic[Value]):
 class Changes(Generic[Value]):
     """Buffered changes to a dict, written atomically as one log entry. Base of both `Batch` classes."""
 
+    __ttl_ms: int | None = None  # a batch that 0.7.1 has pickled lacks it
+
     def __init__(self, owner: DictOperations[Value], *, ttl: float | timedelta | None = None) -> None:
         self._owner = owner
         self.__ttl_ms = None if ttl is None else _milliseconds(ttl)

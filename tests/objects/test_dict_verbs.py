@@ -69,3 +69,10 @@ def test_a_refusal_names_the_field_of_a_model_and_the_setting_for_bytes(node):
             users["a"] = User(login=Login(extra=extra))
     logins = raftkv.ReplicatedDict(node, "logins", BinaryLogin)
     assert logins.setdefault("a", BinaryLogin(**binary)).digests == binary["digests"]
+
+
+def test_a_batch_that_was_pickled_without_a_ttl_commits(items):
+    with items.batch() as batch:
+        del vars(batch)["_Changes__ttl_ms"]
+        batch["a"] = 1
+    assert items == {"a": 1}
