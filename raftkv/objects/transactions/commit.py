@@ -33,6 +33,7 @@ from raftkv.objects.write_size import check_size
 
 _GUARDS: Final = ("RAFTKV.LOCK.CHECK", "RAFTKV.TASK.CHECK")
 """These roll back a transaction only from outside a script."""
+_WHOLE_DATABASE: Final = ("FLUSHALL", "FLUSHDB", "SWAPDB")
 _NOT_IN_SCRIPTS: Final = ("EVAL", "FCALL", "RAFTKV.EXEC", "RAFTKV.IMPORT", "RAFTKV.REVISIONS", "RAFTKV.TASK.COMPLETE")
 """The beginnings of their names."""
 _TYPE_PROBES: Final = {b"HSET": b"HLEN", b"RPUSH": b"LLEN", b"LPUSH": b"LLEN", b"LTRIM": b"LLEN"}
@@ -147,21 +148,25 @@ def hidden_write(commands: Sequence[AnyCommand]) -> InvalidRequest | None:
     for command in commands:
         if type(command) is not ViewWrite:
             is_write = not command.kind.harmless and not command.name.startswith("RAFTKV.")
-            if is_write and not viewed.isdisjoint(command.args):
+            if command.name in _WHOLE_DATABASE:
+                changed |= dict.fromkeys(viewed, command.name)
+            elif is_write and not viewed.isdisjoint(command.args):
                 changed |= dict.fromkeys(_keys(command), command.name)
         elif (key := command.args[1]) in changed:
             return InvalidRequest(
-                f"the transaction passes {key.decode(errors='replace')!r} to {changed[key]} and then changes it "
+                f"the transaction applies {changed[key]} to {key.decode(errors='replace')!r} and then changes it "
                 "through a view, which cannot see that command; nothing happened, so use the view for both"
             )
     return None
 
 
 def _keys(command: AnyCommand) -> Sequence[bytes]:
-    from raftkv.kv.commands.table import keys_of, spec_of
+    from raftkv.kv.acl.targets import keys_in
+    from raftkv.kv.commands.table import spec_of
 
     try:
-        return keys_of(spec_of(command.args), command.args)
+        spec = spec_of(command.args)
+        return [keys.start for keys in keys_in(spec, spec, command.args, b"", None) if keys.end is None]
     except CommandError:  # the node will refuse it too
         return []
 

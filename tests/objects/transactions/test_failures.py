@@ -78,6 +78,9 @@ def test_a_view_has_no_other_moments(client, operation, match):
         (call("mset", {"other": "x", "todo": "x"}), "cannot see"),
         (call("rename", "other", "todo"), "cannot see"),
         (call("add", "lmove", "other", "todo", "left", "left"), "cannot see"),
+        (call("add", "sort", "other", "store", "todo"), "cannot see"),
+        (call("add", "flushdb"), "cannot see"),
+        (call("add", "swapdb", 0, 1), "cannot see"),
         (call("rpush", "other", *range(9_000)), "arguments"),
     ],
 )
