@@ -169,13 +169,19 @@ class LogUploader:
 
     def _has_log(self) -> bool:
         """Return whether the log has a name, and is not that of a new group that has yet to open."""
-        machine = self._replica.machine
-        return bool(machine.founding) and (machine.shards is None or bool(machine.shards.slots))
+        return bool(self._replica.machine.founding) and not self._is_forming()
+
+    def _is_forming(self) -> bool:
+        shards = self._replica.machine.shards
+        return shards is not None and not shards.slots
 
     # The thread.
 
     def _run(self) -> None:
         with closing(self._upkeep.new_worker(TIMEOUT_S)) as worker:
+            # A split pauses writes until the new group opens, and loading a library would compete with that for the CPU.
+            while self._is_forming() and not self._stopping.is_set():
+                self._stopping.wait(_FIRST_RETRY_S)
             with suppress(RaftkvError):  # the first upload reports it
                 worker.call(Preload())
             retry_s = 0.0

@@ -2,6 +2,7 @@
 
 import shutil
 import threading
+from unittest.mock import Mock
 
 import pytest
 from structlog.testing import capture_logs
@@ -218,3 +219,14 @@ def test_a_gap_is_logged_even_if_a_full_backup_follows_it(tmp_path, is_purged):
         wait_for_backup(node)
     reasons = [event["reason"] for event in events if event["event"] == "backup_log_gap"]
     assert [f"entries {uploaded + 1} to" in reason for reason in reasons] == [True] * is_purged
+
+
+def test_a_new_group_loads_the_backup_library_only_once_it_has_opened(monkeypatch):
+    replica, upkeep, slots_at_call = Mock(), Mock(), []
+    shards = replica.machine.shards
+    shards.slots = range(0)
+    upkeep.new_worker().call = lambda request: slots_at_call.append(shards.slots)
+    uploader = backup_log.LogUploader(1000, replica, Mock(), Mock(is_stopping=lambda: True), upkeep, Mock())
+    monkeypatch.setattr(uploader._stopping, "wait", lambda seconds: setattr(shards, "slots", range(8)))
+    uploader._run()
+    assert slots_at_call == [range(8)]
