@@ -1,8 +1,8 @@
 """Requests in a child process, and several at once."""
 
 import threading
-import time
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -67,6 +67,15 @@ def test_a_child_that_hangs_is_replaced(s3):
 
 @pytest.mark.long
 def test_loading_the_library_may_take_longer_than_an_upload(tmp_path, monkeypatch):
-    monkeypatch.setattr(Preload, "run", lambda request, session: time.sleep(1.5) or "loaded")
+    times_s, loaded = [0.0, 2.0], threading.Event()
+
+    def monotonic():
+        if times_s:
+            return times_s.pop(0)
+        loaded.set()
+        return 2.0
+
+    monkeypatch.setattr("raftkv.continuous.worker.time", SimpleNamespace(monotonic=monotonic))
+    monkeypatch.setattr(Preload, "run", lambda request, session: loaded.wait(DEADLINE_SECONDS) and "loaded")
     with closing(Worker(str(tmp_path), None, 1.0, lambda: False, in_child=False)) as worker:
         assert worker.call(Preload()) == "loaded"
