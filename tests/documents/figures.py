@@ -9,7 +9,7 @@ from pathlib import Path
 
 from raftkv_bench.results import read
 from raftkv_bench.tables import marks, number
-from raftkv_bench.workloads import isolation, shared_connection
+from raftkv_bench.workloads import continuous_backup, isolation, shared_connection, transactions
 
 ROOT = Path(__file__).resolve().parents[2]
 FIGURE = r"(\d(?:[\d,.]*\d)?[*†]*)"
@@ -185,6 +185,19 @@ def tls():
     yield Quote("the figures are {}% and {}%", percent("SET, 64 clients"), percent("GET, 64 clients"))
 
 
+def backup():
+    loss = partial(median, "backup", continuous_backup.LOSS)
+    row = "| writes lost with all nodes, median and worst of 20 runs | the last {} s and {} s |"
+    yield Quote(row, loss("writes lost, median"), loss(continuous_backup.WORST_LOSS))
+    for row, destination in (("a directory", "directory"), ("S3", "S3")):
+        ratio = median("backup", continuous_backup.COST, continuous_backup.cost_label(destination))
+        yield Quote(f"| CPU time per write with uploads to {row} |" + " {} times that without a backup |", ratio)
+    restore = partial(median, "backup", continuous_backup.RESTORE)
+    for pieces in ("3,600 pieces", "36,000 pieces"):
+        costs = restore(f"{pieces}: restore"), restore(f"{pieces}: peak memory")
+        yield Quote(f"| restore of 100,000 keys and {pieces}; peak memory |" + " {} s; {} MB |", *costs)
+
+
 def dict_writes():
     def embedded(label):
         systems = "raftkv", "PySyncObj", "PySyncObj, batches every 5 ms", "PySyncObj without batches"
@@ -221,6 +234,17 @@ def local_reads():
     ):
         rate = partial(median, "dict", "Local reads", label)
         yield Quote(f"| {row} |" + " {} million |" * 2, millions(rate()), millions(rate("PySyncObj")))
+
+
+def dict_transactions():
+    def cost(name):
+        return median("dict", transactions.COSTS, transactions.label(name, 10_000, "CPU time"))
+
+    yield Quote("one item takes {} times the CPU time", cost(transactions.ONE_ITEM))
+    yield Quote("a list, and takes {} times the CPU time", cost(transactions.TRANSFER))
+    rate = partial(median, "dict", transactions.RATES, "transfers, 8 threads")
+    yield Quote("commit {} transfers a second", rate())
+    yield Quote("diskcache commits {},", rate("diskcache"))
 
 
 def files_and_coordination():
@@ -273,9 +297,11 @@ PAGES = {
         growth,
         sharding,
         tls,
+        backup,
         dict_writes,
         large_dict,
         local_reads,
+        dict_transactions,
         files_and_coordination,
         heavy_load,
     ),
