@@ -187,7 +187,7 @@ def tls():
 
 def backup():
     loss = partial(median, "backup", continuous_backup.LOSS)
-    row = "| writes lost with all nodes, median and worst of 20 runs | the last {} s and {} s |"
+    row = "| writes lost when all nodes fail, median and worst of 20 runs | the last {} s and {} s |"
     yield Quote(row, loss("writes lost, median"), loss(continuous_backup.WORST_LOSS))
     for row, destination in (("a directory", "directory"), ("S3", "S3")):
         ratio = median("backup", continuous_backup.COST, continuous_backup.cost_label(destination))
@@ -273,6 +273,8 @@ def heavy_load():
     yield Quote(row, beside("2,000 clients pipelining 50 writes"), beside("no neighbour"))
     row = "| the same, beside 500 writers of 1 MiB | {} ms | |"
     yield Quote(row, beside("500 clients writing 1 MiB (twice the in-flight limit)"))
+    row = "| the same, beside SETs of 1 MiB at half the capacity | {} ms | |"
+    yield Quote(row, median("", "Overload", "SET of 1 MiB, 0.5 times capacity: ordinary clients, p99"))
     row = "| the same, at six times the capacity for SETs of 1 MiB | {} ms | those SETs: a median of {} s |"
     yield Quote(row, overloaded("ordinary clients, p99"), overloaded("completed, p50") / 1000)
     yield Quote("| a node's peak memory in that overload | {} MB | |", overloaded("peak node memory"))
