@@ -82,6 +82,7 @@ class Archive:
         state: the state directory in it.
         read_log: returns the WAL's entries from one index to another, up to some bytes; none if it lacks the first.
         keep_ms, max_bytes: the limits.
+        is_uploaded: whether a continuous backup reads the entries.
     """
 
     def __init__(
@@ -91,6 +92,7 @@ class Archive:
         read_log: Callable[[int, int, int], Sequence[Entry]],
         keep_ms: int,
         max_bytes: int,
+        is_uploaded: bool = False,
     ) -> None:
         self.path = root / DIRECTORY
         self.spans: list[Span] = []
@@ -103,6 +105,7 @@ class Archive:
         self._read_log = read_log
         self._keep_ms = keep_ms
         self._max_bytes = max_bytes
+        self._is_uploaded = is_uploaded
         self._origin: Origin | None = None
         self._resume_ms = 0
 
@@ -177,10 +180,11 @@ class Archive:
         # A checkpoint is ahead of the entries that were still on their way, so the span before it may lack some.
         for span, end in zip(self.spans, [*(span.index for span in self.spans[1:]), at.index], strict=True):
             if span.last < (end := min(end, at.index)):
-                self._extend(span, {record.index: record for record in records}, end, at)
+                self._extend(span, {record.index: record for record in records}, end, update)
 
-    def _extend(self, span: Span, known: dict[int, Record], end: int, at: Position) -> None:
+    def _extend(self, span: Span, known: dict[int, Record], end: int, update: Update) -> None:
         """Add the entries up to `end`. Those that are not `known` come from the WAL, as far as it has them."""
+        at = update.position
         while span.last < end:
             run: list[Record] = []
             while (index := span.last + len(run) + 1) <= end and index in known:
@@ -195,6 +199,8 @@ class Archive:
             if not run:
                 return
             span.append(run)
+            if self._is_uploaded and any(record.kind != EntryKind.BATCH for record in run):
+                span.unstamped_ms = update.now_ms
 
     def _needs_checkpoint(self, update: Update) -> bool:
         if not self.spans:
@@ -232,7 +238,7 @@ class Archive:
     def _trim(self, update: Update) -> None:
         while self.spans:
             size = self._measure()
-            if self._oldest_is_unneeded(update.now_ms - self._keep_ms, size):
+            if self._oldest_is_unneeded(update.now_ms, size):
                 self.limited_by = ""
             elif self._shortage(update):
                 self.limited_by, self._resume_ms = "disk", update.now_ms + RESUME_MS
@@ -247,10 +253,14 @@ class Archive:
         if self._shortage(update):
             self.limited_by = "disk"
 
-    def _oldest_is_unneeded(self, since_ms: int, size: int) -> bool:
+    def _oldest_is_unneeded(self, now_ms: int, size: int) -> bool:
         oldest, *later = self.spans
+        since_ms = now_ms - self._keep_ms
         if later:
-            return later[0].clock_ms <= since_ms or not oldest.since_ms
+            # A no-op or a configuration has the clock of the last write, so on an idle cluster it looks expired at once.
+            # No query needs it, but without it the continuous backup would have a gap.
+            is_recent = since_ms < oldest.unstamped_ms <= now_ms
+            return (later[0].clock_ms <= since_ms and not is_recent) or not oldest.since_ms
         # An idle node's checkpoint may hold deleted rows that the state has dropped. A new one has the same content.
         return oldest.last == oldest.index and oldest.clock_ms <= since_ms and size > 0
 

@@ -80,6 +80,7 @@ class Span:
         index, clock_ms, checkpoint_digest: those of the checkpoint.
         last, last_ms, digest: those of the newest entry.
         first_ms: the clock at the first entry that has one, or 0.
+        unstamped_ms: with a continuous backup, when this process last added an entry that does not set the clock; else 0.
         tables: the sizes of the checkpoint's tables and blob files, by inode.
         copied_bytes: the size of its other files, such as the MANIFEST.
     """
@@ -91,7 +92,7 @@ class Span:
         self.index = self.last = int(name[1])
         self.clock_ms = self.last_ms = int(name[2])
         self.digest = self.checkpoint_digest = bytes.fromhex(name[3])
-        self.first_ms = self.log_bytes = 0
+        self.first_ms = self.unstamped_ms = self.log_bytes = 0
         self._chunk_lasts, self._chunk_offsets = array("Q"), array("Q", [0])
         """The last entry and the offset of each chunk. They only grow, so copies of the span can share them."""
         tables = tables_in(path / STATE) if self.index else {}

@@ -11,6 +11,7 @@ from raftkv.backup.location import LocalDirectory
 from raftkv.backup.retention import BackupSet
 from raftkv.continuous import log
 from raftkv.errors import BackupError
+from raftkv.history.keeper import Keeper
 from raftkv.server import backup_log
 from tests.backup.restored_nodes import restored, run
 from tests.continuous.nodes import logging_node, report, verified, wait_for_backup
@@ -230,3 +231,16 @@ def test_a_new_group_loads_the_backup_library_only_once_it_has_opened(monkeypatc
     monkeypatch.setattr(uploader._stopping, "wait", lambda seconds: setattr(shards, "slots", range(8)))
     uploader._run()
     assert slots_at_call == [range(8)]
+
+
+@pytest.mark.long
+def test_an_election_after_idle_hours_leaves_no_gap(tmp_path, monkeypatch):
+    data, backups = tmp_path / "data", tmp_path / "backups"
+    with logging_node(data, backups) as node:
+        node.client.set("key", "value")
+    uploaded, now_ms = verified(backups), Keeper._now_ms
+    monkeypatch.setattr(Keeper, "_now_ms", lambda keeper: now_ms(keeper) + 2 * 3_600_000)
+    with capture_logs() as events, logging_node(data, backups) as node:
+        eventually(lambda: report(node).index > uploaded)
+    assert "backup_log_gap" not in [event["event"] for event in events]
+    assert verified(backups) > uploaded

@@ -38,11 +38,12 @@ class Recorder:
         self.log, self.records = {}, []
         self.origin = Origin("owner", b"founding", self.state.generation)
         self.now_ms, self.version, self.sequence, self.max_bytes = START_MS, 3, 1, 1 << 30
+        self.is_uploaded = False
         self.restart()
 
     def restart(self):
         self.records = []
-        self.archive = Archive(self.root, self.state, self.read_log, HOUR_MS, self.max_bytes)
+        self.archive = Archive(self.root, self.state, self.read_log, HOUR_MS, self.max_bytes, self.is_uploaded)
         self.update()
 
     def read_log(self, first, last, max_bytes):
@@ -59,6 +60,13 @@ class Recorder:
         self.sequence += len(requests)
         self.log[index] = Entry(index, 1, EntryKind.BATCH, payload)
         self.records.append(Record(index, 1, EntryKind.BATCH, payload, self.now_ms, self.machine.digest))
+
+    def apply_unstamped(self, kind):
+        """Record an entry that leaves the log's clock as it is."""
+        index = self.index + 1
+        self.machine.apply_empty(index, 1, None)
+        self.log[index] = Entry(index, 1, kind, b"")
+        self.records.append(Record(index, 1, kind, b"", self.machine.clock_ms, self.machine.digest))
 
     @property
     def index(self):
@@ -255,6 +263,35 @@ def test_an_idle_node_lets_go_of_deleted_rows(node):
     node.now_ms += HOUR_MS
     node.update()
     assert (node.archive.size_bytes, node.strings_at(Time(HOUR_MS, ago=True))) == (0, {})
+
+
+@pytest.mark.parametrize("is_uploaded", [False, True])
+@pytest.mark.parametrize("kind", [EntryKind.NOOP, EntryKind.CONFIGURATION])
+def test_an_entry_without_a_time_is_kept_for_a_continuous_backup(node, kind, is_uploaded):
+    """On an idle cluster it has the clock of the last write, and so seems to have expired."""
+    node.is_uploaded = is_uploaded
+    node.write("SET k1 a")
+    node.now_ms += 2 * HOUR_MS
+    node.restart()
+    node.apply_unstamped(kind)
+    oldest = []
+    for pause_ms in (0, HOUR_MS - 1, 1):
+        node.now_ms += pause_ms
+        node.update()
+        oldest.append(node.archive.spans[0].index)
+    assert oldest == ([1, 1, 2] if is_uploaded else [2, 2, 2])
+
+
+def test_a_clock_that_was_ahead_does_not_keep_an_entry_without_a_time(node):
+    node.is_uploaded = True
+    node.write("SET k1 a")
+    node.now_ms += 1000 * HOUR_MS
+    node.restart()
+    node.apply_unstamped(EntryKind.NOOP)
+    node.update()
+    node.now_ms -= 998 * HOUR_MS
+    node.update()
+    assert node.archive.spans[0].index == 2
 
 
 def test_the_history_gives_way_to_the_disk_and_returns(node):

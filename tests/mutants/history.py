@@ -6,6 +6,7 @@ from msgspec import structs
 
 from raftkv.history import replay
 from raftkv.history.archive import Archive, Origin
+from raftkv.raft.types import EntryKind
 from tests.history import test_replay
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.mutant import Checks
@@ -41,3 +42,18 @@ def the_history_outlives_its_founding(patch):
 def the_history_fills_the_disk(patch):
     """The history stays when space runs out."""
     patch.setattr(Archive, "_shortage", lambda archive, update: False)
+
+
+_UNSTAMPED = test_replay.test_an_entry_without_a_time_is_kept_for_a_continuous_backup, EntryKind.NOOP, True
+
+
+@plant("history-for-uploads", by=_on_recorder(*_UNSTAMPED))
+def a_no_op_expires_with_the_last_write(patch):
+    """A new leader's no-op counts as being as old as the write before it."""
+    is_unneeded = Archive._oldest_is_unneeded
+
+    def forgetting(archive, now_ms, size):
+        archive.spans[0].unstamped_ms = 0
+        return is_unneeded(archive, now_ms, size)
+
+    patch.setattr(Archive, "_oldest_is_unneeded", forgetting)

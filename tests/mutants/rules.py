@@ -237,6 +237,7 @@ RULES: dict[str, str] = {
     "follow-keeps-others": "an importer that follows a Redis destroys no data that it did not copy from that server",
     "follow-ends-equal": "an importer that follows a Redis finishes only if both sides are equal",
     "history-one-log": "a node's history never mixes the logs of two foundings or restores",
+    "history-for-uploads": "an entry on an idle cluster stays in the history for the continuous backup",
     "history-gives-way": "the history is deleted before the disk is full",
     "blob-files-from-version-3": "a state that an older release may still open has no blob files",
     "blob-files-verified": "a missing or changed blob file counts as damage to the state",
