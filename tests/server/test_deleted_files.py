@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv import ReplicatedDict
-from raftkv.errors import RaftkvError, ReplyError, Unavailable
+from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain
 from raftkv.server import deleted_files, next_start
 from raftkv.server.startup import data_directory
 from raftkv.storage.disk import OsDisk
@@ -21,6 +21,7 @@ from tests.storage.deletions import DELETIONS, delete_files, delete_logs, empty,
 
 SMALL_SEGMENTS = WalSettings(segment_bytes=1 << 20)
 NEVER_MS = 3_600_000
+READING_SCRIPT = "EVAL", "return redis.call('GET', 'large')", 0
 
 
 @pytest.fixture
@@ -111,18 +112,41 @@ def test_the_only_voter_survives_the_errors_that_come_before_the_timer(site, mon
     node.client.execute("RAFTKV.BACKUP", "BEGIN")
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "read", [("GET", "large"), ("MGET", "key", "large"), ("EVAL", "return redis.call('GET', 'large')", 0)]
-)
-def test_a_read_of_a_lost_value_does_not_stop_the_only_voter(site, read):
+def node_with_a_lost_value(site):
     with site.node(history_ms=0) as node:
         node.client.set("large", os.urandom(40_000))
         compact(node)
     node = site.node(history_ms=0).start()
     empty(site.root / "n1")
+    return node
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("read", [("GET", "large"), ("MGET", "key", "large")])
+def test_a_read_of_a_lost_value_does_not_stop_the_only_voter(site, read):
+    node = node_with_a_lost_value(site)
     with pytest.raises((ReplyError, Unavailable), match="was deleted"):
         node.client.within(2).execute(*read)
+    assert node.client.get("key") == b"7"
+
+
+@pytest.mark.long
+def test_a_script_is_refused_once_the_loss_is_known(site):
+    node = node_with_a_lost_value(site)
+    wait_for_loss(node)
+    with pytest.raises(Unavailable, match="was deleted"):
+        node.client.within(2).execute(*READING_SCRIPT)
+    assert node.client.get("key") == b"7"
+
+
+@pytest.mark.long
+def test_a_script_that_finds_the_loss_does_not_stop_the_only_voter(site, monkeypatch):
+    """Its entry is in the log and cannot be applied, so it gets no reply."""
+    monkeypatch.setattr(deleted_files, "CHECK_MS", NEVER_MS)
+    node = node_with_a_lost_value(site)
+    with pytest.raises(Uncertain):
+        node.client.within(2).execute(*READING_SCRIPT)
+    wait_for_loss(node)
     assert node.client.get("key") == b"7"
 
 
