@@ -38,7 +38,7 @@ class Node(RouterHarness, NoShards):
     def status(self):
         state = self.replica.machine.shards
         groups = [GroupStatus(name, slots[0], slots[-1], NODES[name]) for name, slots in state.ranges.items()]
-        return ShardStatus("family", state.group, state.phase, groups)
+        return ShardStatus("family", state.group, state.phase, groups, state.refusal)
 
     def relay(self, channel, message):
         self.relayed.append(message)
@@ -202,6 +202,30 @@ def test_a_new_group_holds_requests_until_it_opens_or_they_time_out():
     node.step(steps.Open("child", 0))
     node.confirm()
     assert node.answers()[4:] == [None, Failure("MOVED", "3300 h:1")]
+
+
+@pytest.mark.parametrize("line", ["CLUSTER SLOTS", "CLUSTER SHARDS"])
+def test_a_new_group_refuses_a_map_without_addresses(line, monkeypatch):
+    """With such a map, ioredis closes all its connections and fails the commands in flight."""
+    monkeypatch.setitem(NODES, "home", [GroupNode("n1", "")])
+    assert Node(ENABLE, CUT, FORK, steps.Retire("child")).codes(line) == ["CLUSTERDOWN"]
+    node = Node(ENABLE, CUT, FORK)
+    assert node.codes(line) == ["CLUSTERDOWN"]
+    node.step(steps.Open("child", 0))
+    assert len(node.run(line)[0]) == 2
+
+
+def test_a_new_group_sends_a_map_with_one_address_at_once(monkeypatch):
+    """A client whose only seed is this node finds the cluster through that address."""
+    monkeypatch.setitem(NODES, "home", [GroupNode("n1", ""), GroupNode("n2", "", "h:2")])
+    [[(_, _, master)]] = Node(ENABLE, CUT, FORK).run("CLUSTER SLOTS")
+    assert master[:2] == [b"h", 2]
+
+
+def test_a_new_group_answers_the_discovery_of_our_own_clients(monkeypatch):
+    monkeypatch.setitem(NODES, "home", [GroupNode("n1", "")])
+    _, [slots] = Node(ENABLE, CUT, FORK).run("ROLE", "CLUSTER SLOTS")
+    assert slots[:2] == [0, 16383]
 
 
 def test_a_node_that_learns_of_an_overlap_serves_nothing():

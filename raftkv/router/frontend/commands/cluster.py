@@ -15,9 +15,10 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from raftkv.codec.status import GroupNode, GroupStatus
+from raftkv.codec.status import GroupNode, GroupStatus, ShardStatus
 from raftkv.kv.arguments import integer, printable
 from raftkv.kv.replies import Reply, Verbatim, fail
+from raftkv.kv.shards.state import Phase
 from raftkv.router.connection import Connection, Handler
 from raftkv.router.interfaces import NodeFacts, PeerFacts, ReplicaInterface, ShardsInterface
 from raftkv.router.shards.addresses import contact_of, host_and_port
@@ -107,6 +108,12 @@ def _other_shard(family: str, group: GroupStatus) -> Shard:
     )
 
 
+def _has_no_addresses(status: ShardStatus) -> bool:
+    """Return whether this is a new group's map without any client address. It inherits none of its parent's."""
+    is_new = status.phase in (Phase.WAITING, Phase.RETIRED)
+    return is_new and not any(node.client for group in status.groups for node in group.nodes)
+
+
 class ClusterView:
     """The handlers of the CLUSTER subcommands.
 
@@ -181,8 +188,15 @@ class ClusterView:
             myself=own.node,
         )
 
-    def _owners(self) -> list[tuple[Shard, PeerFacts]]:
-        """Return the groups that have slots and a master, each with that master, in the order of the slots."""
+    def _owners(self, connection: Connection) -> list[tuple[Shard, PeerFacts]]:
+        """Return the groups that have slots and a master, each with that master, in the order of the slots.
+
+        A cluster client would drop all its nodes for a map without addresses. After an error, it asks another node.
+        raftkv's clients, which send ROLE first, do not route by this map.
+        """
+        status = self._groups.status()
+        if status is not None and _has_no_addresses(status) and not connection.has_asked_role:
+            fail(status.refusal, "CLUSTERDOWN")
         shards = sorted(self._view(), key=lambda shard: shard.slots.start)
         return [(shard, shard.master) for shard in shards if shard.slots and shard.master is not None]
 
@@ -220,7 +234,7 @@ class ClusterView:
         it lacks the node that they asked. After ROLE it therefore lists this node, and an unknown master as ROLE does.
         """
         lists_members = connection.has_asked_role and self._groups.status() is None
-        owners = [(own, own.master or _UNKNOWN) for own in self._view()] if lists_members else self._owners()
+        owners = [(own, own.master or _UNKNOWN) for own in self._view()] if lists_members else self._owners(connection)
         ranges: list[Reply] = []
         for shard, master in owners:
             usable = [
@@ -237,7 +251,7 @@ class ClusterView:
 
     def _shards(self, connection: Connection, args: Sequence[bytes]) -> Reply:
         described: list[Reply] = []
-        for shard, master in self._owners():
+        for shard, master in self._owners(connection):
             nodes: list[Reply] = [
                 {
                     b"id": shard.id_of(node),
