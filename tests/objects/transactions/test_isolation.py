@@ -192,6 +192,22 @@ def test_overlapping_transfers_are_serializable():
 
 
 @pytest.mark.long
+def test_replacing_one_item_depends_on_the_other_reads_too():
+    with Cluster(1) as cluster:
+        on_call = ReplicatedDict(cluster.client, "on call")
+        on_call.update(alice=True, bob=True)
+
+        def leave(t):
+            view = on_call.using(t)
+            if view["alice"] and view["bob"]:
+                view["alice"] = False
+                on_call["bob"] = False
+
+        cluster.client.transact(leave, timeout=DEADLINE_SECONDS)
+        assert on_call == {"alice": True, "bob": False}, "write skew"
+
+
+@pytest.mark.long
 def test_transfers_are_serializable_through_leader_kills():
     stop = threading.Event()
 
