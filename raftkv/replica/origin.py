@@ -69,6 +69,6 @@ class SnapshotGuard:
         self._held = None  # a retry after a full disk needs no second copy
         reason = (
             f"a snapshot replaces this node's data, but {cause}. The data is kept in {path}, which is a complete data "
-            "directory; see 'A second cluster with the same settings' in docs/operations/membership.md"
+            "directory; see 'A second cluster with the same settings' in docs/operations/recovery.md"
         )
         self._events.error("data_set_aside", kept_in=path, reason=reason)
