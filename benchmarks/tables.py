@@ -14,7 +14,10 @@ NOTES = (
     "*: the load generator was nearly saturated, so the system may be faster than shown.",
     "†: measured with the built-in Python load generator, which may limit the rate.",
 )
-TARGET_NOTE = "~: the best or worst round would reverse the verdict on this target."
+TARGET_NOTE = (
+    "A release must meet its limits; goals are wishes. "
+    "~: the best or worst round would reverse the verdict on this target."
+)
 
 
 class Table(NamedTuple):
