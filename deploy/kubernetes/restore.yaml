@@ -22,7 +22,7 @@ items:
           type: RuntimeDefault
       containers: &containers
         - name: raftkv
-          image: raftkv:0.8.0
+          image: raftkv:0.9.0
           command: [sleep, infinity]
           workingDir: /var/lib/raftkv
           securityContext:

@@ -302,7 +302,7 @@ def test_none_dates_and_floats_are_found_as_keys(release, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("release", "name"), [("0.6.0", "long_journal"), ("0.7.0", "typed_snapshot"), ("0.7.1", "typed_snapshot")]
+    ("release", "name"), [("0.6.0", "long_journal"), *((release, "typed_snapshot") for release in [*COMMITS][6:])]
 )
 def test_a_machine_keeps_the_types_that_no_annotation_names(release, name, tmp_path):
     contents = restore(release, name, tmp_path)

@@ -13,7 +13,6 @@ from raftkv.history.protocol import Push
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.replica.state_drop import DROPPED, StateDrop
 from raftkv.storage.state.directory import StateDirectory
-from raftkv_cli.history.saved import SavedPlan
 from raftkv_cli.main import main
 from tests.compat import long_data, tagged
 from tests.compat.nodes import DEADLINE_S, HOST, NodeProcess, call, free_address, wait_until
@@ -21,6 +20,11 @@ from tests.compat.old.directories import COMMON, YEAR_2200_MS, record
 from tests.compat.old.v2.record_directories import features_in_log, features_in_snapshot
 from tests.compat.old.v3.record_directories import layouts_in_log, layouts_in_snapshot
 from tests.compat.old.v4.record_directories import VALUES, export, run, split_cluster
+
+try:
+    from raftkv_cli.history.saved import SavedPlan
+except ModuleNotFoundError:  # since 0.8.0
+    from raftkv.admin.rewind.saved import SavedPlan
 
 CRASHED = 77
 RECORDED_PEER_HOST = "127.0.5.1"

@@ -12,6 +12,7 @@ from tests.compat.old.directories import record
 from tests.compat.old.v4.record_directories import run
 from tests.compat.old.v5.record_directories import WRITERS
 from tests.compat.old.v6.record_directories import EDITS, later_keys
+from tests.compat.old.v7.continuous import continuous_backup, encrypted_continuous_backup
 from tests.e2e.redis_data import running_redis
 
 
@@ -63,4 +64,6 @@ def interrupted_import(directory):
 
 if __name__ == "__main__":
     added = (functions_in_log, functions_in_snapshot, typed_snapshot, interrupted_import)
+    if raftkv.__version__ == "0.8.0":
+        added = (continuous_backup, encrypted_continuous_backup, *added)
     record(Path(sys.argv[1]), (*added, later_keys, *WRITERS))
