@@ -289,7 +289,6 @@ def heavy_load():
 
 PAGES = {
     "README.md": (headlines, bullmq_slowdown),
-    "docs/concepts/when-to-use.md": (bullmq_slowdown,),
     "docs/performance.md": (
         bullmq_slowdown,
         requests,
