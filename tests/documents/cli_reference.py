@@ -19,6 +19,7 @@ Options follow the command's name, and every word after `--` is data. If an opti
 last value is used, with a warning. Tables fit a terminal; in a pipe or file they have every column and one line per row.
 """
 _COMMON_FROM = 3
+_MAX_REPEATED_CHARACTERS = 60
 
 
 def commands(command=main, path="raftkv"):
@@ -69,12 +70,29 @@ def _common_rows(found):
     return sorted(by_name.values())
 
 
-def _section(path, command, common):
+def _link(path):
+    return f"[`{path}`](#{path.replace(' ', '-')})"
+
+
+def _own_rows(found, common):
+    """Return each command's options that are not common. A long description appears once, and is then linked to."""
+    rows = {path: [] for path in found}
+    first_paths = {}
+    for path, command in found.items():
+        for names, text in _rows(command):
+            if (names, text) in common:
+                continue
+            first = first_paths.setdefault((names, text), path)
+            is_linked = first != path and len(text) > _MAX_REPEATED_CHARACTERS
+            rows[path].append((names, f"As in {_link(first)}." if is_linked else text))
+    return rows
+
+
+def _section(path, command, rows, common):
     context = click.Context(command)
     usage = " ".join([path, *command.collect_usage_pieces(context)])
     if getattr(command, "invoke_without_command", False):  # older versions of click omit the brackets
         usage = usage.replace(" COMMAND ", " [COMMAND] ")
-    rows = [row for row in _rows(command) if row not in common]
     options = table(("option", "description"), rows) if rows else []
     shared = [re.search(r"--[\w-]+", row[0])[0] for row in _rows(command) if row in common]
     if shared:
@@ -90,14 +108,12 @@ def render():
     """Return the page."""
     found = dict(commands())
     overview = [
-        (f"[`{path}`](#{path.replace(' ', '-')})", command.get_short_help_str(200))
-        for path, command in found.items()
-        if path.count(" ") == 1
+        (_link(path), command.get_short_help_str(200)) for path, command in found.items() if path.count(" ") == 1
     ]
     lines = [_HEAD, *table(("command", "purpose"), overview)]
     common = _common_rows(found)
     lines += ["## Common options", "", "Each command below lists those that it takes.", ""]
     lines += table(("option", "description"), common)
-    for path, command in found.items():
-        lines += _section(path, command, common)
+    for path, rows in _own_rows(found, common).items():
+        lines += _section(path, found[path], rows, common)
     return "\n".join(lines)

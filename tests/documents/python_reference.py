@@ -102,10 +102,34 @@ def _prose(docstring):
     return lines
 
 
-def _method_list(kind):
-    public = [node for name, node in _methods(kind).items() if not name.startswith("_")]
-    items = [f"- `{_signature(node, kind)}`: {link_pages(_summary(ast.get_docstring(node)))}" for node in public]
-    return [*(item.removesuffix(": ") for item in items), ""] if items else []
+def _summaries(kind):
+    return {name: _summary(ast.get_docstring(node)) for name, node in _methods(kind).items()}
+
+
+def _method_list(kind, described_by=None):
+    """List the public methods, without the descriptions that the class `described_by` has too."""
+    known = _summaries(described_by) if described_by else {}
+    items = []
+    for name, node in _methods(kind).items():
+        if name.startswith("_"):
+            continue
+        item = f"- `{_signature(node, kind)}`"
+        summary = _summary(ast.get_docstring(node))
+        if summary and summary != known.get(name):
+            item += f": {link_pages(summary)}"
+        items.append(item)
+    return [*items, ""] if items else []
+
+
+def _members(path, kind):
+    """List a class's members. An asyncio class links to its blocking counterpart for the descriptions they share."""
+    blocking = _exports("raftkv").get(path.removeprefix("raftkv.aio."))
+    members = _method_list(kind, described_by=blocking)
+    if members == _method_list(kind):
+        return ["Members:", "", *members] if members else []
+    name = _described_in(_home(blocking))[blocking]
+    link = f"[`{name}`]({_page_of(_home(blocking))}#{name.replace('.', '').lower()})"
+    return [f"Members without a description are as in {link}:", "", *members]
 
 
 def _section(path, value):
@@ -121,8 +145,7 @@ def _section(path, value):
         lines += _prose(ast.get_docstring(node))
     if issubclass(value, Commands):
         lines += ["It also has all [client commands](api-commands.md).", ""]
-    members = _method_list(value)
-    return [*lines, "Members:", "", *members] if members else lines
+    return [*lines, *_members(path, value)]
 
 
 def _errors():
