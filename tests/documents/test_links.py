@@ -65,6 +65,18 @@ def test_manual_paths_in_the_source_resolve():
     assert broken == []
 
 
+@pytest.mark.long
+def test_sections_named_in_messages_exist():
+    """A page may keep its name while the section that a message quotes moves elsewhere."""
+    quoted = [
+        found
+        for path in files(".py")
+        for found in re.findall(r"""['"]([A-Z][\w ]+)['"] in (docs/[\w/-]+\.md)""", path.read_text(encoding="utf-8"))
+    ]
+    assert quoted
+    assert [(heading, page) for heading, page in quoted if f"# {heading}\n" not in prose(ROOT / page)] == []
+
+
 def test_source_files_named_in_the_manual_exist():
     """A path such as `storage/wal/log.py` is the end of the path of a real file."""
     sources = [path.as_posix() for tree in TREES for path in (ROOT / tree).rglob("*.py")]
