@@ -20,6 +20,28 @@ _TIME: Final = re.compile(
     r"(?P<hour>[0-9]{1,2})(?P<rest>:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?|(?= *[ap]m)) *(?P<half>am|pm)?"
     r" *(?P<zone>z|utc|gmt|[+-][0-9]{2}(?::?[0-9]{2})?)?"
 )
+_STAMP: Final = re.compile(r"[0-9]{8}t[0-9]{6}(?:\.[0-9]{1,9})?z")
+"""The time in the name of a scheduled backup."""
+_DAY: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}|today|yesterday")
+_ABBREVIATED: Final = re.compile(r"(?P<time>.{3,50}?) ?(?P<zone>[a-z]{2,5})")
+_ABBREVIATIONS: Final = {
+    "-08:00": "pst",
+    "-07:00": "pdt mst",
+    "-06:00": "mdt cst",
+    "-05:00": "cdt est",
+    "-04:00": "edt",
+    "+00:00": "wet",
+    "+01:00": "cet west bst ist",
+    "+02:00": "cest eet ist",
+    "+03:00": "eest msk",
+    "+05:30": "ist",
+    "+08:00": "cst hkt sgt pst",
+    "+09:00": "jst kst",
+    "+10:00": "aest",
+    "+11:00": "aedt",
+}
+"""Only for the advice in errors, because many abbreviations have several meanings."""
+_UNIX_SECONDS: Final = range(1_500_000_000, 4_000_000_000)
 _SHOWN: Final = re.compile(r"[0-9]{4}-[0-9-]{5} [0-9:]{8}\.[0-9]{3}\+00:00")
 _FORMS: Final = "write a time (14:32:05, 2026-03-01 14:32 +01:00), an age (10m) or a position (1042.3)"
 
@@ -30,19 +52,49 @@ def parse_moment(text: str, now: datetime | None = None) -> Moment:
     Raises:
         InvalidArguments: it names none, or is ambiguous.
     """
-    words = text.strip().lower()
+    words = " ".join(text.lower().split())
     if place := _PLACE.fullmatch(words):
         return Place(int(place[1]), None if place[2] is None else int(place[2]))
     with suppress(ValueError):
         return _ago(int(parse_duration_ms(words.removesuffix("ago").removeprefix("-"))))
     if words == "now":
         return _ago(0)
-    if (found := _TIME.fullmatch(words)) is None:
-        raise InvalidArguments(f"{text[:80]!r} is not a moment; {_FORMS}")
     try:
-        return _at(_datetime(found, now or datetime.now(UTC)))
+        if _STAMP.fullmatch(words):
+            return _at(datetime.fromisoformat(words.upper()))
+        if found := _TIME.fullmatch(words):
+            return _at(_datetime(found, now or datetime.now(UTC)))
     except (ValueError, OverflowError) as error:
         raise InvalidArguments(f"{text[:80]!r} is not a moment: {error}") from error
+    raise InvalidArguments(f"{text[:80]!r} is not a moment; {_advice(words)}")
+
+
+def _advice(words: str) -> str:
+    """Return how to write what `words` may mean."""
+    if _DAY.fullmatch(words):
+        return f"add a time of day, as in '{words} 00:00' for the start of that day"
+    if stamp := _STAMP.search(words):
+        return f"write only the time, '{stamp[0].upper()}'"
+    found = _ABBREVIATED.fullmatch(words)
+    clock = found and _TIME.fullmatch(found["time"])
+    if not found or not clock or clock["zone"]:
+        return _FORMS
+    offsets = [offset for offset, names in _ABBREVIATIONS.items() if found["zone"] in names.split()]
+    spellings = " or ".join(f"'{clock[0]} {offset}'" for offset in offsets)
+    spellings = spellings or f"'{clock[0]} +01:00' for one hour east of UTC"
+    return f"write the zone as its offset, as in {spellings}"
+
+
+def unix_time_advice(moment: Moment | None) -> str:
+    """Return a sentence for the error about a position that was not found, if it looks like a Unix time.
+
+    The parser cannot refuse such a number, because a log can be that long.
+    """
+    if isinstance(moment, Place):
+        for time_ms in moment.index * 1000, moment.index:
+            if time_ms // 1000 in _UNIX_SECONDS:
+                return f". A number is a position; for the Unix time {moment.index}, write '{shown(time_ms, UTC)}'"
+    return ""
 
 
 def _datetime(found: re.Match[str], now: datetime) -> datetime:

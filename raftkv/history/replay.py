@@ -21,7 +21,7 @@ import msgspec
 from raftkv.backup.restore import LoadingStore
 from raftkv.errors import Corrupt, InvalidRequest
 from raftkv.history.later import LaterWrites
-from raftkv.history.moments import shown
+from raftkv.history.moments import shown, unix_time_advice
 from raftkv.history.names import name_of
 from raftkv.history.protocol import Gap, ListWrites, Moment, Place, Selection, Time, Write
 from raftkv.history.selection import DIRECTORIES, FILE_JOURNAL, FILE_MARKERS, Matcher, file_location, file_name
@@ -292,7 +292,9 @@ class Replayer:
 
     def _check_not_future(self, moment: Moment) -> None:
         if isinstance(moment, Place) and moment.index > (last := self._spans[-1].last):
-            raise InvalidRequest(f"position {moment} is in the future; the last entry is {last}")
+            raise InvalidRequest(
+                f"position {moment} is in the future; the last entry is {last}{unix_time_advice(moment)}"
+            )
         if isinstance(moment, Time) and self._clock_of(moment) > self._now_ms + 1_000:
             raise InvalidRequest(f"that time is in the future; it is {shown(self._now_ms + self._offset_ms, UTC)} here")
 
@@ -303,7 +305,8 @@ class Replayer:
             base = moment.index - (moment.commands is not None)
             found = [span for span in self._spans if span.index <= base and moment.index <= span.last]
             if not found:
-                raise self._outside(f"position {moment}", [span for span in self._spans if span.index > base])
+                outside = self._outside(f"position {moment}", [span for span in self._spans if span.index > base])
+                raise InvalidRequest(f"{outside}{unix_time_advice(moment)}")
             return found[-1], moment, 0
         clock_ms = self._clock_of(moment)
         name = "that time" if moment.ago else shown(min(moment.ms, 1 << 47), UTC)
