@@ -2,9 +2,10 @@
 
 ::
 
-    commands     `raftkv export` and `raftkv import FILE`
-    input_file   opens and decompresses the input of an import
-    output_file  checks and opens the destination of an export
-    summary      prints the result of an import
-    display      shows records as text
+    commands      `raftkv export` and `raftkv import FILE`
+    export_steps  what `export` shares with `backup export`
+    input_file    opens and decompresses the input of an import
+    output_file   checks and opens the destination of an export
+    summary       prints the result of an import
+    display       shows records as text
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import tempfile
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from functools import partial
 from typing import NoReturn
 
@@ -16,42 +16,30 @@ from raftkv.admin.reporter import Reporter
 from raftkv.admin.sharding.groups import at_group, group_named, require_groups
 from raftkv.admin.transfer.checked_file import CheckedFile
 from raftkv.admin.transfer.destination import Destination
-from raftkv.admin.transfer.export import take_snapshots, write_export
+from raftkv.admin.transfer.export import take_snapshots
 from raftkv.admin.transfer.file_import import load_file
 from raftkv.admin.transfer.formats import FORMATS, read_items
 from raftkv.admin.transfer.rdb_file import is_rdb_file
 from raftkv.admin.transfer.records import BadFile
-from raftkv.admin.transfer.report import counted_keys
-from raftkv.backup.archive import no_progress
-from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S
+from raftkv.admin.transfer.snapshot import Snapshot
+from raftkv.client.url import LONGEST_TIMEOUT_S
 from raftkv.errors import ReplyError
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import open_client, server_option
 from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.data.export_steps import db_option, export_options, export_to
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
-from raftkv_cli.data.output_file import open_output
 from raftkv_cli.data.summary import print_summary
-from raftkv_cli.output import json_option, print_json, print_line
+from raftkv_cli.output import json_option, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 
-_db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
 _timeout_option = partial(
     click.option, "--timeout", type=Seconds(0, LONGEST_TIMEOUT_S, min_open=True), show_default=True, metavar="SECONDS"
 )
 
 
 @click.command()
-@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=STANDARD_STREAM)
-@click.option(
-    "--format",
-    "form",
-    type=click.Choice(["jsonl", "resp"], case_sensitive=False),
-    default="jsonl",
-    show_default=True,
-    help="JSON Lines for `raftkv import`, or commands for `redis-cli --pipe`.",
-)
-@click.option("--replace", is_flag=True, help="Overwrite FILE if it exists.")
-@_db_option(help="Export only this database.  [default: all, and the registry]")
+@export_options
 @click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
 @click.option("--without", multiple=True, metavar="GROUP", help="Leave out a group that is lost. Repeatable.")
 @_timeout_option(default=15.0, help="How long to wait for a leader, or for a silent node.")
@@ -79,17 +67,10 @@ def export(
     if without:
         admin, without = _leave_out(admin, without, slots)
 
-    with interrupt_on_sigterm(), open_output(file, form, replace) as output, ExitStack() as spools:
-        if form == "resp" and output.isatty():
-            raise click.UsageError("--format resp is binary; name a FILE, or pipe it into `redis-cli --pipe`")
-        snapshots = take_snapshots(spools, admin, slots, without, timeout_s=timeout, allow_stale=allow_stale)
-        show = partial(print_json, one_line=True) if output.isatty() else None
-        with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
-            count, warnings = write_export(output, form, snapshots, only_db, progress, show)
-    for warning in warnings:
-        print_line(f"warning: {warning}", err=True)
-    if file != STANDARD_STREAM:
-        print_line(f"exported {counted_keys(count)} to {file}", err=True)
+    def take(spools: ExitStack) -> list[Snapshot]:
+        return take_snapshots(spools, admin, slots, without, timeout_s=timeout, allow_stale=allow_stale)
+
+    export_to(file, form, replace, only_db, take)
 
 
 def _leave_out(admin: Admin, names: tuple[str, ...], slots: range) -> tuple[Admin, tuple[str, ...]]:
@@ -106,7 +87,7 @@ def _leave_out(admin: Admin, names: tuple[str, ...], slots: range) -> tuple[Admi
 @click.command(name="file")
 @click.argument("file", type=click.Path(allow_dash=True))
 @click.option("--replace", is_flag=True, help="Overwrite keys that exist in the cluster, instead of reporting them.")
-@_db_option(help="Import a file with one database into this one.  [default: the file's, or 0]")
+@db_option(help="Import a file with one database into this one.  [default: the file's, or 0]")
 @click.option("--registry", is_flag=True, help="Import the keys into the registry.")
 @click.option(
     "--format",

@@ -10,6 +10,7 @@
     diagnosis/     the health of a cluster, and its problems
     transfer/      exports keys to files, and imports them
     redis_import/  copies or follows a running Redis
+    backups/       lists, exports and rolls back backups; it needs no cluster
     rewind/        lists recent writes, and puts keys back
     sharding/      finds, splits and resumes the groups of a sharded cluster
 

@@ -130,7 +130,9 @@ def test_a_backup_has_every_group(two_groups, server, tmp_path):
     assert "only group home" in run(None, "backup", "verify", tmp_path / "home")
     target = "--data-dir", tmp_path / "node", "--name", "n1", "--peer", two_groups.nodes.spec("n1").peer
     assert f"restore {tmp_path / child}" in run(None, "backup", "restore", tmp_path, *target, code=1)
+    assert sorted(run(None, "backup", "export", tmp_path).splitlines()[1:-1]) == exported(server)
     shutil.rmtree(tmp_path / child)
+    assert f"lacks group {child}" in run(None, "backup", "export", tmp_path, code=1)
     assert f"lacks group {child}" in run(None, "backup", "verify", tmp_path, code=1)
 
 

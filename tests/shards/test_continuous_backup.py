@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from tests.restoring.commands import exported as exported_backup
 from tests.shards.commands import document, exported, restore, run
 
 pytestmark = pytest.mark.long
@@ -12,6 +13,8 @@ pytestmark = pytest.mark.long
 def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
     backups = tmp_path / "backups"
     cluster = make_sharded(extra=("--backup-to", str(backups), "--backup-log-ms", "50"))
+    run(cluster.url, "set", "a", "early")
+    before_split = re.search(r"\S+ [0-9:.]{12}\S+", run(cluster.url, "history", "--key", "a"))[0]
     child = cluster.split()
     for group in "home", child:
         mark = f'"group": "{group}"'
@@ -23,6 +26,8 @@ def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
         cluster.wait("the upload", lambda name=name: not cluster.status(name).report.backup_log.lag_ms)
         cluster.kill(name)
 
+    assert exported_backup(backups) == exported_backup(backups, "--at", "now") == {key: key for key in "abcd"}
+    assert exported_backup(backups, "--at", before_split) == {"a": "early"}
     groups = document(None, "backup", "verify", backups)["groups"]
     assert {group["source"]["shards"]["group"] for group in groups} == {"home", child}
     place = "--data-dir", tmp_path / "unused", "--name", "n9", "--peer", "127.0.0.1:1"

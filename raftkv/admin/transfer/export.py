@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import chain
 from typing import IO, Final
@@ -15,11 +15,13 @@ from raftkv.admin.reporter import Progress
 from raftkv.admin.sharding.copies import Check, copy_groups
 from raftkv.admin.transfer.json_lines import MARKER, VERSION, to_line
 from raftkv.admin.transfer.libraries import omitted_libraries
+from raftkv.admin.transfer.records import Record
 from raftkv.admin.transfer.resp_export import RespExport
 from raftkv.admin.transfer.snapshot import Snapshot, records_of
 from raftkv.backup.download import read_state
 from raftkv.backup.manifest import Source
 from raftkv.errors import Unavailable
+from raftkv.kv.algorithms.glob import Pattern
 
 _PROGRESS_KEYS: Final = 1000
 
@@ -61,36 +63,52 @@ def take_snapshots(
 
 
 def write_export(
-    output: IO[bytes], form: str, snapshots: list[Snapshot], db: int | None, progress: Progress, show: ShowLine | None
+    output: IO[bytes],
+    form: str,
+    snapshots: list[Snapshot],
+    db: int | None,
+    progress: Progress,
+    show: ShowLine | None,
+    patterns: Sequence[Pattern] = (),
 ) -> tuple[int, list[str]]:
     """Write an export in the format `form`. Return the number of keys, and the warnings about them.
 
-    If `show` is given, it gets the JSON Lines in place of `output`, before they are encoded.
+    If `show` is given, it gets the JSON Lines in place of `output`, before they are encoded. With `patterns`, the
+    export has only the keys that match one, and no function libraries.
     """
-    count, total = 0, sum(snapshot.estimated_keys() for snapshot in snapshots)
+    count = seen = 0
+    total = sum(snapshot.estimated_keys() for snapshot in snapshots)
     warnings: list[str] = []
 
-    def count_key() -> None:
-        nonlocal count
-        count += 1
-        if count % _PROGRESS_KEYS == 0:
-            progress(count, max(count, total))
+    def count_key(is_written: bool = True) -> None:
+        nonlocal count, seen
+        count, seen = count + is_written, seen + 1
+        if seen % _PROGRESS_KEYS == 0:
+            progress(seen, max(seen, total))
 
+    def is_match(key: bytes) -> bool:
+        if any(pattern.matches(key) for pattern in patterns):
+            return True
+        count_key(is_written=False)
+        return False
+
+    wanted = is_match if patterns else None
     if form == "resp":
-        commands = RespExport(snapshots, db)
+        commands = RespExport(snapshots, db, wanted)
         commands.write(output, count_key)
         warnings += commands.warnings()
     else:
-        _write_lines(output, snapshots, db, count_key, show)
-    if form != "resp" or db is not None:
+        records = chain.from_iterable(records_of(snapshot, db, wanted) for snapshot in snapshots)
+        _write_lines(output, records, count_key, show)
+    if wanted is None and (form != "resp" or db is not None):
         warnings += omitted_libraries(snapshots)
     output.flush()
-    progress(count, count)
+    progress(seen, seen)
     return count, warnings
 
 
 def _write_lines(
-    output: IO[bytes], snapshots: list[Snapshot], db: int | None, count_key: Callable[[], None], show: ShowLine | None
+    output: IO[bytes], records: Iterator[Record], count_key: Callable[[], None], show: ShowLine | None
 ) -> None:
     encode = msgspec.json.Encoder().encode
 
@@ -101,7 +119,7 @@ def _write_lines(
             output.write(encode(line) + b"\n")
 
     write({MARKER: "begin", "version": VERSION})
-    for record in chain.from_iterable(records_of(snapshot, db) for snapshot in snapshots):
+    for record in records:
         write(to_line(record))
         if not record.more:
             count_key()

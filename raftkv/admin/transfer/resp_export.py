@@ -14,7 +14,7 @@ from raftkv.admin.transfer.libraries import exported_libraries
 from raftkv.admin.transfer.records import REGISTRY, Record
 from raftkv.admin.transfer.report import counted_keys, key_name
 from raftkv.admin.transfer.resp_streams import stream_requests
-from raftkv.admin.transfer.snapshot import Snapshot, keyspace_of, records_of
+from raftkv.admin.transfer.snapshot import KeyFilter, Snapshot, keyspace_of, records_of
 from raftkv.admin.transfer.write_commands import collection_commands, set_command
 from raftkv.client.replies import encode_request
 from raftkv.kv.acl.users import USERS
@@ -34,13 +34,15 @@ _LEFT_OUT: Final = {
 
 
 class RespExport:
-    """The keys that `snapshots` have in the database `only_db`, or all keys and libraries."""
+    """The `wanted` keys that `snapshots` have in the database `only_db`, or all keys and libraries."""
 
-    def __init__(self, snapshots: list[Snapshot], only_db: int | None) -> None:
+    def __init__(self, snapshots: list[Snapshot], only_db: int | None, wanted: KeyFilter | None = None) -> None:
         self._snapshots = snapshots
         self._only_db = only_db
+        self._wanted = wanted
+        self._is_whole = only_db is None and wanted is None
         self._selected_db: int | None = None
-        self._libraries, self._conflicts = exported_libraries(snapshots if only_db is None else [])
+        self._libraries, self._conflicts = exported_libraries(snapshots if self._is_whole else [])
         self._highest_db = 0
         self._keys_with_field_ttls = 0
         self._last_with_field_ttls: tuple[int, bytes] | None = None
@@ -50,7 +52,7 @@ class RespExport:
         output.writelines(_encode(("FUNCTION", "LOAD", "REPLACE", source)) for source in self._libraries.values())
         for snapshot in self._snapshots:
             keys = keyspace_of(snapshot)
-            records = records_of(snapshot, self._only_db, read_streams=False)
+            records = records_of(snapshot, self._only_db, self._wanted, read_streams=False)
             for first in records:
                 if first.type != REGISTRY:
                     output.writelines(map(_encode, self._requests(keys, first, records)))
@@ -59,7 +61,7 @@ class RespExport:
     def warnings(self) -> Iterator[str]:
         """Yield what `write` has left out, and what not every Redis server can hold."""
         yield from self._conflicts
-        if self._only_db is None and (left_out := ", ".join(self._left_out())):
+        if self._is_whole and (left_out := ", ".join(self._left_out())):
             yield f"the export for Redis leaves out the cluster's {left_out}"
         if self._last_with_field_ttls is not None:
             db, key = self._last_with_field_ttls

@@ -47,6 +47,8 @@ from raftkv.slots import HOME_SLOT, routing_slot
 _BLOCK_ROWS: Final = 64
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 
+KeyFilter = Callable[[bytes], bool]
+
 
 class Snapshot:
     """Implements `Rows` on the temporary `file`. Only the first key of each block of rows is in memory."""
@@ -111,8 +113,10 @@ def _in_blocks(items: list[bytes]) -> Iterator[list[bytes]]:
             start = end
 
 
-def records_of(snapshot: Snapshot, only_db: int | None, *, read_streams: bool = True) -> Iterator[Record]:
-    """Yield the keys of `only_db`, or those of all databases and the registry keys without a lease.
+def records_of(
+    snapshot: Snapshot, only_db: int | None, wanted: KeyFilter | None = None, *, read_streams: bool = True
+) -> Iterator[Record]:
+    """Yield the `wanted` keys of `only_db`, or those of all databases and the registry keys without a lease.
 
     After a split, the rows may still hold keys of another group. Those are left out. Without `read_streams`, a stream's
     record has no content; `stream_parts` reads it.
@@ -128,6 +132,8 @@ def records_of(snapshot: Snapshot, only_db: int | None, *, read_streams: bool = 
             key, expires_at_ms = keys.space.key_of(name), expiry_ms and keys.to_wall_time(expiry_ms)
             if shards is not None and (HOME_SLOT if db else routing_slot(key)) not in shards.slots:
                 continue
+            if wanted is not None and not wanted(key):
+                continue
             if kind in (STRING, CHUNKED_STRING):
                 data = row[HEADER_BYTES:] if kind == STRING else keys.joined(row).data
                 yield Record(key, data, 0, db, expires_at_ms)
@@ -141,7 +147,7 @@ def records_of(snapshot: Snapshot, only_db: int | None, *, read_streams: bool = 
                     yield part
     if only_db is None and (shards is None or HOME_SLOT in shards.slots):
         for key, metadata in registry.scan(keys, b"", b""):
-            if not metadata.lease:
+            if not metadata.lease and (wanted is None or wanted(key)):
                 yield Record(key, registry.value_of(keys, key), type=REGISTRY)
 
 

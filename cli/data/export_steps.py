@@ -1,0 +1,64 @@
+"""What `raftkv export` and `raftkv backup export` have in common: their output, and its options."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, nullcontext
+from functools import partial
+from typing import Any, TypeVar
+
+import click
+
+from raftkv.admin.transfer.export import write_export
+from raftkv.admin.transfer.report import counted_keys
+from raftkv.admin.transfer.snapshot import Snapshot
+from raftkv.backup.archive import no_progress
+from raftkv.client.url import DATABASES
+from raftkv.kv.algorithms.glob import Pattern
+from raftkv_cli.data.input_file import STANDARD_STREAM
+from raftkv_cli.data.output_file import open_output
+from raftkv_cli.output import print_json, print_line
+from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
+
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
+
+
+def export_options(command: _Function) -> _Function:
+    """Add FILE, --format, --replace and --db."""
+    file = click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=STANDARD_STREAM)
+    form = click.option(
+        "--format",
+        "form",
+        type=click.Choice(["jsonl", "resp"], case_sensitive=False),
+        default="jsonl",
+        show_default=True,
+        help="JSON Lines for `raftkv import`, or commands for `redis-cli --pipe`.",
+    )
+    replace = click.option("--replace", is_flag=True, help="Overwrite FILE if it exists.")
+    command = db_option(help="Export only this database.  [default: all, and the registry]")(command)
+    return file(form(replace(command)))
+
+
+def export_to(
+    file: str,
+    form: str,
+    replace: bool,
+    db: int | None,
+    take: Callable[[ExitStack], list[Snapshot]],
+    patterns: Sequence[Pattern] = (),
+) -> int:
+    """Write the keys of the snapshots that `take` returns once `file` is open. Return the number of keys."""
+    with interrupt_on_sigterm(), open_output(file, form, replace) as output, ExitStack() as spools:
+        if form == "resp" and output.isatty():
+            raise click.UsageError("--format resp is binary; name a FILE, or pipe it into `redis-cli --pipe`")
+        snapshots = take(spools)
+        show = partial(print_json, one_line=True) if output.isatty() else None
+        with nullcontext(no_progress) if output.isatty() else progress_bar("exporting") as progress:
+            count, warnings = write_export(output, form, snapshots, db, progress, show, patterns)
+    for warning in warnings:
+        print_line(f"warning: {warning}", err=True)
+    if file != STANDARD_STREAM:
+        print_line(f"exported {counted_keys(count)} to {file}", err=True)
+    return count

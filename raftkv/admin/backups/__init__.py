@@ -1,0 +1,6 @@
+"""Looks into backups, without a cluster.
+
+::
+
+    export     copies the state of one moment, for `raftkv.admin.transfer.export`
+"""

@@ -1,0 +1,1 @@
+"""Tests of `raftkv backup list`, `export` and `rollback`, and of the steps that restores advise."""

@@ -1,0 +1,35 @@
+"""Runs the commands, and a program without a lasting disk."""
+
+import json
+import os
+import sys
+from pathlib import Path
+
+from click.testing import CliRunner
+
+from raftkv_cli.main import main
+from tests.continuous.nodes import logging_node
+
+
+def invoke(*arguments, exit_code=0, answer=None):
+    result = CliRunner().invoke(main, [*map(str, arguments)], input=answer, catch_exceptions=False)
+    assert result.exit_code == exit_code, result.output
+    return result
+
+
+def exported(source, *options):
+    """Return the values that `backup export` writes, by key."""
+    lines = map(json.loads, invoke("backup", "export", source, *options).stdout.splitlines())
+    return {line["key"]: line["value"] for line in lines if "key" in line}
+
+
+def program(destination, **settings):
+    return logging_node(None, destination, restore_if_empty=True, **settings)
+
+
+def files_in(directory):
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def shell_environment():
+    return os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
