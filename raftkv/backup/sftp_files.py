@@ -1,60 +1,53 @@
 """Reads and writes SFTP files sequentially, with a bounded number of requests in flight.
 
 paramiko's own files cannot do this safely. Their prefetching buffers without a limit, their pipelining drops the errors
-of the last writes, and they cannot be created with a mode. `_Request` therefore uses the private methods of
-`SFTPClient` that those files use.
+of the last writes, and they cannot be created with a mode.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
-from typing import Any, Final, Self
+from typing import Final, Self
 
-from paramiko import Message, SFTPAttributes, SFTPClient, SFTPError, SSHException, sftp
+from paramiko import SFTPAttributes, SSHException, sftp
+
+from raftkv.backup.sftp_requests import FSYNC, Request, Session, Unsupported
 
 BLOCK_BYTES: Final = 32 << 10
 """The largest read or write that every server accepts."""
 MAX_IN_FLIGHT: Final = 64
 """As in OpenSSH's sftp. These blocks fill the usual SSH window of 2 MiB."""
-
-
-class _Request:
-    """A request that has been sent. Replies may arrive in any order."""
-
-    def __init__(self, client: SFTPClient, command: int, *arguments: object) -> None:
-        self._client: Any = client
-        self._reply: tuple[int, Message] | None = None
-        self._client._async_request(self, command, *arguments)
-
-    def _async_response(self, kind: int, message: Message, number: int) -> None:
-        """paramiko calls this with the reply."""
-        self._reply = kind, message
-
-    def wait(self, expected: int = sftp.CMD_STATUS) -> Message:
-        """Return the reply. Raises `OSError` if the request failed, and `EOFError` at the end of the file."""
-        while self._reply is None:
-            self._client._read_response()
-        kind, message = self._reply
-        if kind == sftp.CMD_STATUS:
-            self._client._convert_status(message)
-        if kind != expected:
-            raise SFTPError(f"the server sent a reply of type {kind} instead of {expected}")
-        return message
+SYNC_BYTES: Final = 64 << 20
+"""A file is synced after so many bytes, so that its last sync does not look like a stall."""
 
 
 class SftpWriter:
-    """Creates a file with the permissions `mode`. A failed write raises in a later `write`, or in `close`."""
+    """Creates a file with the permissions `mode`, as a context manager. A failed write raises later, at last on exit."""
 
-    def __init__(self, client: SFTPClient, path: str, mode: int) -> None:
+    def __init__(self, client: Session, path: str, mode: int) -> None:
         attributes = SFTPAttributes()
         attributes.st_mode = mode
         flags = sftp.SFTP_FLAG_WRITE | sftp.SFTP_FLAG_CREATE | sftp.SFTP_FLAG_TRUNC
         self._client = client
-        self._handle = _Request(client, sftp.CMD_OPEN, path, flags, attributes).wait(sftp.CMD_HANDLE).get_binary()
-        self._in_flight: deque[_Request] = deque()
+        self._handle = Request(client, sftp.CMD_OPEN, path, flags, attributes).wait(sftp.CMD_HANDLE).get_binary()
+        self._in_flight: deque[Request] = deque()
         self._offset = 0
-        self._closed = False
+        self._synced_offset = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if error is not None:
+            close_quietly(self._client, self._handle)
+            return
+        try:
+            self._sync()
+        except Exception:
+            close_quietly(self._client, self._handle)
+            raise
+        Request(self._client, sftp.CMD_CLOSE, self._handle).wait()
 
     def write(self, data: bytes) -> int:
         """Append `data`, and return its length."""
@@ -62,32 +55,36 @@ class SftpWriter:
             if len(self._in_flight) == MAX_IN_FLIGHT:
                 self._in_flight.popleft().wait()
             block = data[start : start + BLOCK_BYTES]
-            request = _Request(self._client, sftp.CMD_WRITE, self._handle, sftp.int64(self._offset), block)
+            request = Request(self._client, sftp.CMD_WRITE, self._handle, sftp.int64(self._offset), block)
             self._in_flight.append(request)
             self._offset += len(block)
+            if self._offset - self._synced_offset >= SYNC_BYTES:
+                self._sync()
         return len(data)
 
-    def close(self) -> None:
-        """Wait for all writes, and close the file."""
-        if self._closed:
-            return
-        self._closed = True
-        try:
-            while self._in_flight:
-                self._in_flight.popleft().wait()
-        finally:
-            closing = _Request(self._client, sftp.CMD_CLOSE, self._handle)
-        closing.wait()
+    def _sync(self) -> None:
+        while self._in_flight:
+            self._in_flight.popleft().wait()
+        if self._client.offers_fsync:
+            with suppress(Unsupported, PermissionError):  # its file system or its configuration may rule it out
+                Request(self._client, sftp.CMD_EXTENDED, FSYNC, self._handle).wait()
+        self._synced_offset = self._offset
+
+
+def close_quietly(client: Session, handle: bytes) -> None:
+    """Close a handle whose outcome is settled: what was read stays valid, and a failed write has its own error."""
+    with suppress(OSError, EOFError, SSHException):
+        Request(client, sftp.CMD_CLOSE, handle).wait()
 
 
 class SftpReader:
     """Reads a file, as a context manager. It reads further ahead with each full block, so small files stay cheap."""
 
-    def __init__(self, client: SFTPClient, path: str) -> None:
-        opening = _Request(client, sftp.CMD_OPEN, path, sftp.SFTP_FLAG_READ, SFTPAttributes())
+    def __init__(self, client: Session, path: str) -> None:
+        opening = Request(client, sftp.CMD_OPEN, path, sftp.SFTP_FLAG_READ, SFTPAttributes())
         self._client = client
         self._handle = opening.wait(sftp.CMD_HANDLE).get_binary()
-        self._in_flight: deque[tuple[int, int, _Request]] = deque()
+        self._in_flight: deque[tuple[int, int, Request]] = deque()
         self._read_ahead = 1
         self._next_offset = 0
         self._buffer = bytearray()
@@ -97,8 +94,7 @@ class SftpReader:
         return self
 
     def __exit__(self, *_: object) -> None:
-        with suppress(OSError, EOFError, SSHException):  # what has been read stays valid
-            _Request(self._client, sftp.CMD_CLOSE, self._handle).wait()
+        close_quietly(self._client, self._handle)
 
     def read(self, size: int) -> bytes:
         """Return the next `size` bytes, or fewer at the end of the file."""
@@ -125,5 +121,5 @@ class SftpReader:
         else:
             self._read_ahead = min(2 * self._read_ahead, MAX_IN_FLIGHT)
 
-    def _request(self, offset: int, size: int) -> tuple[int, int, _Request]:
-        return offset, size, _Request(self._client, sftp.CMD_READ, self._handle, sftp.int64(offset), size)
+    def _request(self, offset: int, size: int) -> tuple[int, int, Request]:
+        return offset, size, Request(self._client, sftp.CMD_READ, self._handle, sftp.int64(offset), size)

@@ -13,10 +13,11 @@ from typing import Any, Final
 from urllib.parse import SplitResult, urlsplit
 
 from raftkv.backup.redaction import redacted
+from raftkv.backup.transfers import OnProgress
 from raftkv.errors import InvalidSettings
 
 S3_BLOCK_BYTES: Final = 16 << 20
-"""s3fs holds several copies of a block, which by default has 50 MiB. An upload has at most 10,000 blocks."""
+"""The size of each part of an upload, which has at most 10,000. A part is held in memory, and s3fs's default is 50 MiB."""
 
 _S3: Final = ("s3", "s3a")
 _BUCKET_STORES: Final = (*_S3, "gs", "gcs")
@@ -40,8 +41,7 @@ def check_url(url: str, *, what: str, load: bool) -> None:
     Raises:
         InvalidSettings: a part of `url` would be ignored, or no installed package handles its protocol.
     """
-    is_sftp = url.partition("://")[0] in _SFTP
-    for link in _CHAIN.split(url.removesuffix(_FOR_GROUP) if is_sftp else url):
+    for link in _CHAIN.split(url.removesuffix(_FOR_GROUP) if is_sftp(url) else url):
         protocol = link.partition("://")[0]
         try:
             if protocol in _BUCKET_STORES:
@@ -124,24 +124,37 @@ def _split(link: str) -> SplitResult:
     return parts
 
 
+def is_s3(url: str) -> bool:
+    """Return whether `url` names an S3 store directly, and not through a chain."""
+    return url.partition("://")[0] in _S3
+
+
+def is_sftp(url: str) -> bool:
+    """Return whether `url` names an SFTP server directly, and not through a chain."""
+    return url.partition("://")[0] in _SFTP
+
+
 def is_s3_or_sftp(where: str) -> bool:
     """Return whether `where` is a URL that another process can open too, given the same environment."""
-    return "://" in where and where.partition("://")[0] in (*_S3, *_SFTP)
+    return "://" in where and (is_s3(where) or is_sftp(where))
 
 
-def open_file_system(url: str, warn: Callable[[str], None]) -> tuple[Any, str]:
+def no_warning(message: str) -> None:
+    """The default for `warn`."""
+
+
+def open_file_system(url: str, warn: Callable[[str], None], on_progress: OnProgress) -> tuple[Any, str]:
     """Return a new file system for the checked `url`, and the path in it. Each file system raises its own errors.
 
     `warn` gets a message if the server's identity cannot be verified.
     """
     import fsspec
 
-    protocol = url.partition("://")[0]
-    if protocol in _SFTP:
+    if is_sftp(url):
         from raftkv.backup.sftp import open_sftp
 
-        return open_sftp(_split(url), warn, for_group=url.endswith(_FOR_GROUP))
-    if protocol in _S3:
+        return open_sftp(_split(url), warn, on_progress, for_group=url.endswith(_FOR_GROUP))
+    if is_s3(url):
         return _open_s3(url)
     system, path = fsspec.core.url_to_fs(url, **_UNCACHED)
     return system, path

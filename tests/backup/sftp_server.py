@@ -9,7 +9,7 @@ from socketserver import BaseRequestHandler, ThreadingTCPServer
 from urllib.parse import quote
 
 import paramiko
-from paramiko import SFTPAttributes
+from paramiko import SFTPAttributes, sftp
 
 from raftkv.net.loopback import HOST
 
@@ -30,6 +30,9 @@ class SftpServer(ThreadingTCPServer):
         self.max_read_bytes, self.reads = float("inf"), 0
         self.denied = ()
         """The beginnings of the paths that are another account's."""
+        self.offers_fsync, self.synced_sizes = False, []
+        self.status_for = lambda command: None
+        """Called with the name of each request. If it returns a status, that is the reply."""
 
     def url(self, path, password=PASSWORD):
         """Return the URL of `path`, which begins with a slash."""
@@ -43,7 +46,7 @@ class _Connection(BaseRequestHandler, paramiko.ServerInterface):
         with paramiko.Transport(self.request) as transport:
             for key in (self.server.host_key, *self.server.further_host_keys):
                 transport.add_server_key(key)
-            transport.set_subsystem_handler("sftp", paramiko.SFTPServer, _Files)
+            transport.set_subsystem_handler("sftp", _Subsystem, _Files)
             transport.start_server(threading.Event(), self)
             transport.join()
         self.server.connections.remove(self)
@@ -57,6 +60,25 @@ class _Connection(BaseRequestHandler, paramiko.ServerInterface):
 
     def check_channel_request(self, kind, number):
         return paramiko.OPEN_SUCCEEDED
+
+
+class _Subsystem(paramiko.SFTPServer):
+    def _send_packet(self, kind, packet):
+        if kind == sftp.CMD_VERSION:
+            self.server.owner.status_for("init")
+            if self.server.owner.offers_fsync:
+                packet.add("fsync@openssh.com", "1")
+        super()._send_packet(kind, packet)
+
+    def _process(self, kind, number, message):
+        if (status := self.server.owner.status_for(sftp.CMD_NAMES[kind])) is not None:
+            self._send_status(number, status)
+        elif kind == sftp.CMD_EXTENDED:
+            assert message.get_text() == "fsync@openssh.com"
+            self.server.owner.synced_sizes.append(self.file_table[message.get_binary()].writefile.tell())
+            self._send_status(number, paramiko.SFTP_OK)
+        else:
+            super()._process(kind, number, message)
 
 
 def _request(method):

@@ -1,12 +1,15 @@
 """A continuous backup to SeaweedFS and to OpenSSH, through a failover, an outage of the store and the loss of all nodes."""
 
 import json
+import random
 import shutil
 import sys
 from contextlib import ExitStack
 
 import pytest
 
+from raftkv.backup.location import locate
+from raftkv.backup.urls import S3_BLOCK_BYTES
 from tests.backup import real_stores
 from tests.e2e.cluster import Cluster
 from tests.waiting import run_program
@@ -42,6 +45,21 @@ def count_and_await_upload(cluster, leader):
     count, index = client.incr("count"), client.execute_command("RAFTKV.INDEX")
     cluster.wait("the upload", lambda: log_of(cluster, leader).index >= index)
     return count, index
+
+
+def test_a_file_of_several_parts_and_a_listing_of_several_pages_are_whole(store):
+    location, data = locate(store.url).child("new").child("a b+ü"), random.Random(1).randbytes(2 * S3_BLOCK_BYTES + 1)
+    assert location.names() == []
+    with pytest.raises(FileNotFoundError):
+        location.get("large")
+    with location.create("large") as file:
+        file.write(data)
+    assert location.get("large") == data
+    empty_files = {f"{number} +": 0 for number in range(1001)}
+    for name in empty_files:
+        location.put(name, b"")
+    assert location.sizes() == empty_files | {"large": len(data)}
+    assert location.parent().directories() == ["a b+ü"]
 
 
 def test_a_cluster_is_restored_to_its_last_uploaded_write(store, tmp_path):

@@ -1,0 +1,110 @@
+"""A `Location` in an S3 bucket. Importing this module needs the extra `s3`.
+
+It makes S3's requests itself. The file operations of s3fs take any 404 for a missing file or an empty directory, and any
+error for a missing bucket. They also probe the bucket and the parent directory, which costs requests and rights.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import cached_property
+from typing import Any, BinaryIO, Final, cast
+
+from raftkv.backup.remote import Entry, RemoteDirectory, s3_error_code
+from raftkv.backup.s3_files import S3Reader, S3Writer
+from raftkv.backup.s3_requests import Bucket
+from raftkv.backup.transfers import MAX_FILE_BYTES, read_whole
+
+_LISTING_FIELDS: Final = frozenset({"Name", "KeyCount", "IsTruncated", "Contents", "CommonPrefixes"})
+"""A listing has some of these. botocore parses any other page with the status 200 as an empty listing."""
+
+
+class S3Directory(RemoteDirectory):
+    """A prefix of keys. Each method takes one request, unless a listing has several pages or an upload several parts."""
+
+    @cached_property
+    def _requests(self) -> Bucket:
+        return Bucket(self._system, self._system.split_path(self._path)[0], self._on_progress)
+
+    @cached_property
+    def _prefix(self) -> str:
+        key = self._system.split_path(self._path)[1]
+        return f"{key}/" if key else ""
+
+    def exists(self) -> bool:
+        try:
+            self._list_page(MaxKeys=1)
+        except OSError as error:
+            if s3_error_code(error) == "NoSuchBucket":
+                return False
+            raise
+        return True
+
+    def _list_page(self, **parameters: Any) -> dict[str, Any]:
+        try:
+            page = self._requests.call("list_objects_v2", Prefix=self._prefix, Delimiter="/", **parameters)
+        except FileNotFoundError as error:  # S3 lists an unused prefix without an error
+            raise OSError(str(error)) from error
+        if _LISTING_FIELDS.isdisjoint(page):
+            raise OSError("the reply is not an S3 listing; check AWS_ENDPOINT_URL and any proxy")
+        return page
+
+    def _pages(self) -> Iterator[dict[str, Any]]:
+        page, tokens = self._list_page(), set()
+        while page.get("IsTruncated"):
+            yield page
+            token = page.get("NextContinuationToken")
+            if not token or token in tokens:
+                raise OSError("the listing is incomplete, and the store does not continue it")
+            tokens.add(token)
+            page = self._list_page(ContinuationToken=token)
+        yield page
+
+    def _entries(self) -> dict[str, Entry]:
+        entries = {}
+        for page in self._pages():
+            for file in page.get("Contents", ()):
+                entries[file["Key"].rpartition("/")[2]] = Entry(is_directory=False, size=file["Size"])
+            for directory in page.get("CommonPrefixes", ()):
+                if directory["Prefix"] != self._prefix:
+                    entries[directory["Prefix"].removesuffix("/").rpartition("/")[2]] = Entry(is_directory=True)
+        entries.pop("", None)  # the directory's own marker
+        return entries
+
+    @contextmanager
+    def _confirming_404(self, name: str) -> Iterator[None]:
+        """A 404 without S3's code may have come from a proxy. The file is then missing only if a listing agrees."""
+        try:
+            yield
+        except OSError as error:
+            if s3_error_code(error) in ("404", "NotFound") and name not in self.names():
+                raise FileNotFoundError(str(error)) from error
+            raise
+
+    def _reader(self, name: str) -> S3Reader:
+        with self._confirming_404(name):
+            return S3Reader(self._requests, self._prefix + name)
+
+    def get(self, name: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
+        with self._reader(name) as file:
+            return read_whole(cast(BinaryIO, file), lambda: file.size, max_bytes)
+
+    def read(self, name: str) -> AbstractContextManager[BinaryIO]:
+        return cast(BinaryIO, self._reader(name))
+
+    def put(self, name: str, data: bytes) -> None:
+        with self.create(name) as file:
+            file.write(data)
+
+    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
+        acl = self._system.s3_additional_kwargs.get("acl")  # s3fs's files accept this spelling too
+        options = {"ACL": acl} if acl else {}
+        return cast(BinaryIO, S3Writer(self._requests, self._prefix + name, self._system.default_block_size, options))
+
+    def delete(self, name: str) -> None:
+        with suppress(FileNotFoundError), self._confirming_404(name):
+            self._requests.call("delete_object", Key=self._prefix + name)
+
+    def delete_if_empty(self) -> None:
+        """A prefix disappears with its last object."""

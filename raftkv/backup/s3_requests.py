@@ -1,0 +1,93 @@
+"""Makes single requests to S3, with retries and a limit on the time without progress.
+
+s3fs supplies the credentials, the configuration and the event loop. Its own read timeout begins only once a request has
+been sent, so it does not end an upload that the store has stopped reading.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine
+from concurrent.futures import wait
+from io import BytesIO
+from typing import Any, Final, TypeVar
+
+import s3fs
+
+from raftkv.backup import transfers
+from raftkv.backup.remote import s3_error_code
+
+ATTEMPTS: Final = 5
+"""As in s3fs. botocore also retries within each attempt."""
+
+_POLL_S: Final = 0.25
+_TRANSIENT_CODES: Final = ("SlowDown", "XAmzContentSHA256Mismatch")
+
+_Result = TypeVar("_Result")
+
+
+class Bucket:
+    """The requests to one bucket. They block, and are thread-safe."""
+
+    def __init__(self, system: Any, name: str, on_progress: transfers.OnProgress) -> None:
+        system.retries = 1  # s3fs would repeat an upload without rewinding its body
+        self._system = system
+        self._name = name
+        self._on_progress = on_progress
+        self._stall_s = max(transfers.STALL_S, system.config_kwargs.get("read_timeout") or 0)
+        self.loop: asyncio.AbstractEventLoop = system.loop
+
+    def call(self, method: str, body: bytes | None = None, **parameters: object) -> dict[str, Any]:
+        """Return the reply to botocore's `method`. Raises `FileNotFoundError` only for the code NoSuchKey."""
+        for attempt in range(ATTEMPTS - 1):
+            try:
+                return self._call_once(method, body, parameters)
+            except Exception as error:
+                if not is_transient(error):
+                    raise
+            time.sleep(0.1 * 2**attempt)
+        return self._call_once(method, body, parameters)
+
+    def _call_once(self, method: str, body: bytes | None, parameters: dict[str, object]) -> dict[str, Any]:
+        stream = BytesIO(body or b"")
+        if body is not None:
+            parameters = parameters | {"Body": stream}
+        # A completion may take minutes. S3 sends spaces meanwhile, and the read timeout notices if they stop.
+        is_limited = method != "complete_multipart_upload"
+        request = self._system._call_s3(method, self._system.req_kw, Bucket=self._name, **parameters)
+        try:
+            reply: dict[str, Any] = self.run(request, stream.tell, is_limited=is_limited)
+        except FileNotFoundError as error:
+            if (code := s3_error_code(error)) == "NoSuchKey":
+                raise
+            raise OSError(f"{error} ({code})" if code else str(error)) from error.__cause__
+        return reply
+
+    def run(
+        self, request: Coroutine[Any, Any, _Result], sent: Callable[[], int] = lambda: 0, *, is_limited: bool = True
+    ) -> _Result:
+        """Run `request` on the event loop. Raises `TimeoutError` if the count of bytes in `sent` stops changing."""
+        future = asyncio.run_coroutine_threadsafe(request, self.loop)
+        last_sent, idle_s = 0, 0.0
+        try:
+            while not wait([future], _POLL_S).done:
+                idle_s += _POLL_S
+                if sent() != last_sent:
+                    last_sent, idle_s = sent(), 0.0
+                    self._on_progress()
+                elif is_limited and idle_s >= self._stall_s:
+                    raise transfers.stalled(self._stall_s)
+        finally:
+            future.cancel()
+        result = future.result()
+        self._on_progress()
+        return result
+
+
+def is_transient(error: Exception) -> bool:
+    """Return whether s3fs would retry after `error`. A stalled request has had its time."""
+    if type(error) is TimeoutError:
+        return False
+    is_throttled = "reduce your request rate" in str(error)
+    return is_throttled or s3_error_code(error) in _TRANSIENT_CODES or isinstance(error, s3fs.core.S3_RETRYABLE_ERRORS)
