@@ -16,8 +16,9 @@ import structlog
 
 from tests.e2e.forked_nodes import stop_servers
 from tests.kv.redis_server import RedisServer
+from tests.repeat import changed_tests
 from tests.skips import refuse_unlisted, summarize
-from tests.tiers import ROTATION, is_listed_as_long, sample_of
+from tests.tiers import ROTATION, is_among, is_listed_as_long, part, sample_of
 
 # As in the Makefile: without cached bytecode, every program that a test starts would compile the product again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -25,7 +26,9 @@ sys.dont_write_bytecode = False
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Declare `--rewrite`."""
+    """Declare the suite's options."""
+    parser.addoption("--part", type=part, metavar="K/N", help="run every Nth of the selected cases, from the Kth on")
+    parser.addoption("--and-changed", metavar="COMMIT", help="with --part, also run the tests changed since COMMIT")
     parser.addoption(
         "--rewrite", action="store_true", help="write the output of today into the golden traces instead of comparing"
     )
@@ -36,7 +39,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "long: takes more than about 0.1 s; runs in `make test-slow`, not in `make test`"
     )
-    config.addinivalue_line("markers", "exhaustive: runs in `make torture` only")
+    config.addinivalue_line("markers", "exhaustive: runs in the release check and `make test-all`, not in CI")
+    config.addinivalue_line("markers", "unsampled: set on the cases outside a sample; they run only in `make test-all`")
     config.addinivalue_line(
         "markers", "sample(count): only `count` evenly spaced cases run as usual; the others are exhaustive"
     )
@@ -54,8 +58,27 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None
 
 
-@pytest.hookimpl(tryfirst=True)  # before -m selects by marker
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, object, object]:
+    """Add markers before `-m` selects by them, and divide what it has selected."""
+    _mark_tiers(items)
+    result = yield
+    if config.getoption("part"):
+        _keep_part(config, items)
+    return result
+
+
+def _keep_part(config: pytest.Config, items: list[pytest.Item]) -> None:
+    kept = set(items[config.getoption("part")])
+    if base := config.getoption("and_changed"):
+        changed = list(changed_tests(base, config.rootpath))
+        if more := [item for item in items if item not in kept and is_among(item.nodeid, changed)]:
+            kept |= {more[place] for place in sample_of(len(more), len(kept))}  # at most doubles the part
+    config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+    items[:] = [item for item in items if item in kept]
+
+
+def _mark_tiers(items: list[pytest.Item]) -> None:
     """Mark the cases outside a test's sample as exhaustive, and every exhaustive or listed test as long."""
     sampled = defaultdict(list)
     for item in items:
@@ -66,6 +89,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         for place, case in enumerate(cases):
             if place not in kept:
                 case.add_marker(pytest.mark.exhaustive)
+                case.add_marker(pytest.mark.unsampled)
     for item in items:
         if item.get_closest_marker("exhaustive") or is_listed_as_long(item.nodeid):
             item.add_marker(pytest.mark.long)

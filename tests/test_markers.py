@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.tiers import LONG_TESTS
+from tests.repositories import commit_all
+from tests.tiers import LONG_TESTS, part
 from tests.waiting import run_program
 
 ROOT = Path(__file__).parents[1]
@@ -29,22 +30,40 @@ def test_few(case): ...
 """
 
 
-def collect(selection, path, rotation=0):
+def collect(selection, path, rotation=0, options=()):
     plugin = ["-p", "tests.conftest"] if Path(path).is_absolute() else []  # pytest finds it for the suite's own paths
-    command = [sys.executable, "-m", "pytest", *plugin, "--collect-only", "-q", "-m", selection, path]
+    command = [sys.executable, "-m", "pytest", *plugin, "--collect-only", "-q", "-m", selection, path, *options]
     return run_program(command, cwd=ROOT, env={**os.environ, "TEST_ROTATION": str(rotation)}).stdout
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("selection", "rotation", "cases"),
-    [("not long", 0, "acgh"), ("long and not exhaustive", 0, "e"), ("exhaustive", 0, "bdf"), ("exhaustive", 7, "ace")],
+    [("not long", 0, "acgh"), ("long and not exhaustive", 0, "e"), ("exhaustive", 0, "bdf"), ("unsampled", 7, "ace")],
 )
 def test_a_sample_stays_and_the_other_cases_are_exhaustive(tmp_path, selection, rotation, cases):
     """A sample is evenly spaced, moves with the rotation, and keeps the tier of its test."""
     example = tmp_path / "test_example.py"
     example.write_text(EXAMPLE)
     assert "".join(re.findall(r"::test_\w+\[(\w)\]", collect(selection, example, rotation))) == cases
+
+
+def test_the_parts_hold_each_case_once():
+    assert ["abcdefg"[part(f"{number}/3")] for number in (1, 2, 3)] == ["adg", "be", "cf"]
+    for text in ("0/3", "4/3", "1/0"):
+        with pytest.raises(ValueError, match=text):
+            part(text)
+
+
+@pytest.mark.long
+def test_a_part_divides_the_selected_cases_and_keeps_the_changed_tests(tmp_path):
+    example = tmp_path / "tests/test_example.py"
+    example.parent.mkdir()
+    example.write_text(EXAMPLE.replace('"gh"', '"g"'))
+    commit_all(tmp_path)
+    example.write_text(EXAMPLE)
+    options = ["--part=2/2", "--and-changed=HEAD", f"--rootdir={tmp_path}"]
+    assert re.findall(r"\[(\w)\]", collect("not long", example, options=options)) == ["c", "g", "h"]
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 LONG_TESTS = frozenset(
@@ -22,3 +23,16 @@ def is_listed_as_long(node_id: str) -> bool:
 def sample_of(cases: int, count: int) -> set[int]:
     """Return the positions of `count` evenly spaced cases."""
     return {(place * cases // count + ROTATION) % cases for place in range(count)}
+
+
+def part(text: str) -> slice:
+    """Parse `K/N`, the Kth of N interleaved parts of a list."""
+    number, count = map(int, text.split("/"))
+    if not 1 <= number <= count:
+        raise ValueError(text)
+    return slice(number - 1, None, count)
+
+
+def is_among(node_id: str, names: Sequence[str]) -> bool:
+    """Return whether `names` has this case's test function or its module."""
+    return node_id.partition("[")[0] in names or node_id.partition("::")[0] in names
