@@ -7,12 +7,13 @@ import math
 import pkgutil
 import subprocess
 import zlib
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.mutants.mutant import Mutant, Simulations
+from tests.mutants.mutant import Checks, Mutant, Simulations
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -49,8 +50,25 @@ def files_of(mutant: Mutant) -> set[Path]:
 
     with Recorder.context() as patch:
         mutant.plant(patch)
-    names = (getattr(inspect.getmodule(one), "__file__", None) for one in patched)
+    return _files_defining(patched)
+
+
+def _files_defining(objects: list[object]) -> set[Path]:
+    names = (getattr(inspect.getmodule(one), "__file__", None) for one in objects)
     return {Path(name).resolve() for name in names if name}
+
+
+def needs_baseline(mutant: Mutant, changed: set[Path] | None) -> bool:
+    """Return whether to run the mutant's detector on the unmodified product.
+
+    pytest does that for component tests. They are repeated only if their file or the mutant's has changed.
+    """
+    if changed is None or not isinstance(mutant.detector, Checks):
+        return True
+    tests = [check.func if isinstance(check, partial) else check for check in mutant.detector.checks]
+    if not all(getattr(test, "__name__", "").startswith("test_") for test in tests):
+        return True
+    return bool(_files_defining([mutant.plant, *tests]) & changed)
 
 
 def spread(mutants: list[Mutant], count: int, rotation: int) -> list[Mutant]:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from pathlib import Path
+
 import pytest
 
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.mutant import Simulations
-from tests.mutants.selection import ROOT, changed_files, files_of, select, source_checksum
+from tests.mutants.mutant import Checks, Simulations
+from tests.mutants.selection import ROOT, changed_files, files_of, needs_baseline, select, source_checksum
 
 
 @pytest.mark.long
@@ -37,3 +40,13 @@ def test_selection_needs_no_history(tmp_path, monkeypatch):
     before = source_checksum(tmp_path)
     (tmp_path / "raftkv/new.py").write_bytes(b"pass\n")
     assert source_checksum(tmp_path) != before
+
+
+def test_a_baseline_is_left_out_only_for_an_unchanged_test_that_pytest_runs():
+    mutant = replace(named("payloads_have_no_bound"), detector=Checks((test_selection_needs_no_history,)))
+    assert not needs_baseline(mutant, set())
+    assert needs_baseline(mutant, None)
+    assert needs_baseline(mutant, {Path(__file__).resolve()})
+    assert needs_baseline(mutant, files_of(mutant))
+    assert needs_baseline(replace(mutant, detector=Checks((lambda: None,))), set())
+    assert needs_baseline(replace(mutant, detector=Simulations(())), set())
