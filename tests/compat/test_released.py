@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.compat.released import __main__ as released
 from tests.compat.released.unchanged import unchanged_tests
 
 LISTED = tomllib.loads((Path(__file__).parent / "released/expected_failures.toml").read_text(encoding="utf-8"))
@@ -43,6 +44,21 @@ def test_guide():
 def test_a_test_is_skipped_only_if_it_and_its_helpers_are_unchanged(old, new, skipped):
     """A released test that is skipped must be one that the current suite runs too."""
     assert unchanged_tests(MODULE, MODULE.replace(old, new)) == skipped
+
+
+def test_only_the_last_release_with_a_test_runs_it(tmp_path, monkeypatch):
+    def unpack(source, tree):
+        path = Path(tree, "tests/client/test_since_removed.py")
+        path.parent.mkdir(parents=True)
+        path.write_text(source)
+
+    *_, older, latest = released.COMMITS
+    monkeypatch.setattr(released, "archive_of", {latest: MODULE.replace("SIZE = 3", "SIZE = 4")}.get)
+    monkeypatch.setattr(released, "unpack", unpack)
+    unpack(MODULE, tmp_path)
+    assert list(released.left_out(older, tmp_path, ["--distinct"])) == ["tests/client/test_since_removed.py::test_b"]
+    assert list(released.left_out(older, tmp_path, ["--skip-unchanged"])) == []
+    assert list(released.left_out(latest, tmp_path, ["--distinct"])) == []
 
 
 def test_each_expected_failure_names_its_releases():

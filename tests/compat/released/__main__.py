@@ -1,12 +1,15 @@
 """`python -m tests.compat.released RELEASES [PYTEST ARGUMENT …]`, where RELEASES is `all`, `latest` or a version.
 
 `--skip-unchanged` leaves out the tests that today's suite has too, unless they run examples or guides.
+`--distinct` also leaves out those that the next release has, so that all releases together run each test once.
 """
 
+import os
 import shutil
 import subprocess
 import sys
 import tempfile
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -15,6 +18,7 @@ from tests.compat.release import COMMITS, ROOT, HistoryMissing, archive_of, unpa
 from tests.compat.released.unchanged import unchanged_tests
 
 HERE = Path(__file__).resolve().parent
+OWN_OPTIONS = {"--skip-unchanged", "--distinct"}
 PUBLIC = (
     "backup", "cli/commands", "cli/shell", "client", "conformance", "coordination", "e2e", "fs", "history", "objects",
     "tasks", "testing", "tls",
@@ -33,14 +37,25 @@ def prepare(name, tree):
     shutil.copy(HERE / "expected_failures.toml", tree)
 
 
-def repeated_tests(tree):
-    """The names of the tests of an unpacked release that would only repeat today's."""
+def repeated_tests(tree, other=ROOT):
+    """The names of the tests of an unpacked release that would only repeat those of the tree `other`."""
     for folder in PUBLIC:
         for file in tree.glob(f"tests/{folder}/**/test_*.py"):
             path = file.relative_to(tree)
-            if (ROOT / path).exists():
-                for test in unchanged_tests(file.read_text("utf-8"), (ROOT / path).read_text("utf-8")):
+            if (other / path).exists():
+                for test in unchanged_tests(file.read_text("utf-8"), (other / path).read_text("utf-8")):
                     yield f"{path.as_posix()}::{test}"
+
+
+def left_out(name, tree, arguments):
+    """The names of the tests of an unpacked release that `arguments` leave out."""
+    if OWN_OPTIONS.intersection(arguments):
+        yield from repeated_tests(tree)
+    following = dict(pairwise(COMMITS)).get(name)
+    if following and "--distinct" in arguments:
+        with tempfile.TemporaryDirectory(prefix="released-") as other:
+            unpack(archive_of(following), other)
+            yield from repeated_tests(tree, Path(other))
 
 
 def passes(name, arguments):
@@ -52,8 +67,8 @@ def passes(name, arguments):
         prepare(name, tree)
         folders = " ".join(f"tests/{folder}" for folder in PUBLIC if (tree / "tests" / folder).is_dir())
         command = [sys.executable, "-m", "pytest", "-o", f"testpaths={folders}", "-m", "not exhaustive", "-rfEX"]
-        command += [argument for argument in arguments if argument != "--skip-unchanged"]
-        (tree / "repeated.txt").write_text("\n".join(repeated_tests(tree) if "--skip-unchanged" in arguments else ()))
+        command += [argument for argument in arguments if argument not in OWN_OPTIONS]
+        (tree / "repeated.txt").write_text("\n".join(left_out(name, tree, arguments)))
         code = subprocess.run(command, cwd=tree, check=False).returncode
         if code == pytest.ExitCode.TESTS_FAILED:  # a released test's own deadline or choice of a port cannot be fixed
             sys.stdout.write("Repeating the failed tests, one at a time\n")
@@ -67,6 +82,7 @@ if __name__ == "__main__":
     choice, *rest = sys.argv[1:] or [""]
     if choice not in choices:
         sys.exit(f"name the releases: {', '.join(choices)}")
+    os.environ.pop("STRICT_SKIPS", None)  # expected_failures.toml skips tests for reasons that no release lists
     try:
         failed = [name for name in choices[choice] if not passes(name, rest)]
     except HistoryMissing as error:
