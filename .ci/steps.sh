@@ -2,7 +2,7 @@
 # CPU time excludes processes that their parent did not wait for.
 
 records=$(mktemp -d)
-background=
+background=() # the ids of the background steps
 verdict=failed # until the script reaches its end
 printf '%8s %8s  %s\n' "wall s" "CPU s" step > "$records/table"
 
@@ -29,21 +29,26 @@ step() { # NAME COMMAND…
 
 beside() { # NAME COMMAND…: run it in the background, on CPU time that is left over, until `joined` waits for it
     set -m # in its own process group, which is ended if another step fails
-    step "$1, in the background" nice -n 19 "${@:2}" < /dev/null > "$records/output" 2>&1 &
-    background=$!
+    step "$1, in the background" nice -n 19 "${@:2}" < /dev/null > "$records/output.${#background[@]}" 2>&1 &
+    background+=($!)
     set +m
 }
 
 joined() {
-    local code=0
-    wait "$background" || code=$?
-    background=
-    cat "$records/output"
+    local code=0 number
+    for number in "${!background[@]}"; do
+        wait "${background[number]}" || code=$?
+        unset "background[number]"
+        cat "$records/output.$number"
+    done
     return "$code"
 }
 
 summarize() {
-    [ -z "$background" ] || kill -- "-$background" 2> /dev/null || true
+    local number
+    for number in "${!background[@]}"; do
+        kill -- "-${background[number]}" 2> /dev/null || true
+    done
     echo
     cat "$records/table"
     printf '== %s (%s s)\n' "$verdict" "$SECONDS"

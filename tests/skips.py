@@ -19,6 +19,7 @@ OTHER_STEPS = {
     r"RUEIDIS_DIR": "install Go, and set RUEIDIS_DIR to a clone of redis/rueidis",
     r"OLD_REDIS_PY_DIR": "set OLD_REDIS_PY_DIR (see tests/README.md)",
     r"actionlint": "install actionlint",
+    r"Helm": "install Helm",
     r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",
     r"NEWER_REDIS_SERVERS": "set NEWER_REDIS_SERVERS (see tests/README.md)",
@@ -27,7 +28,7 @@ OTHER_STEPS = {
 }
 ACCEPTED = (
     # Programs that `.ci/run` does not install.
-    "actionlint", "Chromium", "envoy", "etcd's benchmark", "etcdctl", "haproxy", "Helm", "localedef", "OpenSSH",
+    "Chromium", "envoy", "etcd's benchmark", "etcdctl", "haproxy", "localedef", "OpenSSH",
     "systemd is not", "zookeeper",
     # What depends on the machine, its Python or the user.
     "needs root", "permission to create namespaces", "no IPv6", "inode generations", "file that cannot be read",
@@ -43,7 +44,7 @@ def refuse_unlisted(report):
         reason = report.longrepr[2]
         if not any(words in reason for words in (*ACCEPTED, *_UNSET)):
             report.outcome = "failed"
-            report.longrepr = f"{reason}; install that in .ci/run, or list the reason in tests/skips.py"
+            report.longrepr = f"{reason}; install that in .ci/tools.sh, or list the reason in tests/skips.py"
     return report
 
 

@@ -19,6 +19,7 @@ def test_the_line_names_only_what_is_missing():
     ("strict", "reason", "outcome"),
     [
         ("1", "could not import 'arq'", "failed"),
+        ("1", "Helm is not installed", "failed"),
         ("1", "needs root", "skipped"),
         ("", "could not import 'arq'", "skipped"),
     ],

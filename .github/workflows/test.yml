@@ -1,4 +1,4 @@
-# Runs the README's quick start on the oldest and the newest supported Python, and the linters. `.ci/run` has the full checks.
+# Runs the README's quick start on the oldest and the newest supported Python, and the jobs of `.ci/run` in parallel.
 name: test
 
 on:
@@ -12,8 +12,7 @@ permissions:
 jobs:
   quick-start:
     runs-on: ${{ matrix.os }}
-    # ARM and macOS have not run yet. Remove this line once they have passed.
-    continue-on-error: ${{ matrix.os != 'ubuntu-latest' }}
+    continue-on-error: ${{ matrix.os == 'macos-latest' }} # raftkv supports only Linux
     timeout-minutes: 30
     strategy:
       fail-fast: false
@@ -28,12 +27,18 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
+      - if: runner.os == 'Linux' # many tests compare replies with a real Redis
+        run: sudo apt-get update && sudo apt-get install --yes redis-server
       - run: make demo
       - run: make test
 
-  lint:
+  ci:
     runs-on: ubuntu-latest
-    timeout-minutes: 15
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [quick, simulation, lint, slow, programs, mutants]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -42,4 +47,5 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: make lint site CONSTRAINTS=.ci/constraints.txt
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo env "PATH=$PATH" .ci/run ${{ matrix.job }}

@@ -25,13 +25,25 @@ def test_the_workflow_runs_the_commands_of_the_readme(job):
     """The steps are the README's `make` commands, in the same order."""
     commands = [line.partition("#")[0].strip() for line in re.findall(r"^make .*", README, re.MULTILINE)]
     assert commands
-    assert [step["run"] for step in job["steps"] if "run" in step] == commands
+    assert [step["run"] for step in job["steps"] if step.get("run", "").startswith("make ")] == commands
 
 
 def test_the_workflow_covers_the_supported_pythons(job):
     """The matrix has the oldest and the newest Python that the README names."""
     supported = re.search(r"Python\s+(3\.\d+)\s+to\s+(3\.\d+)", README)
     assert job["strategy"]["matrix"]["python"] == list(supported.groups())
+
+
+def test_the_workflow_runs_every_job_of_ci():
+    script = (ROOT / ".ci/run").read_text(encoding="utf-8")
+    jobs = yaml.safe_load(WORKFLOW.read_bytes())["jobs"]["ci"]["strategy"]["matrix"]["job"]
+    assert jobs == re.findall(r"^job_(\w+)\(\)", script, re.MULTILINE)
+    assert f"all_jobs=({' '.join(jobs)})" in script
+
+
+def test_only_an_unsupported_platform_may_fail():
+    text = "".join(path.read_text(encoding="utf-8") for path in WORKFLOW.parent.glob("*.yml"))
+    assert re.findall(r"continue-on-error: ([^#\n]*[^#\s])", text) == ["${{ matrix.os == 'macos-latest' }}"]
 
 
 @pytest.mark.skipif(shutil.which("actionlint") is None, reason="actionlint is not installed")

@@ -22,6 +22,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 MANUAL = ROOT / "docs/internals/simulation.md"
 PACKAGES = ("raft", "replica", "recovery", "node")
+SOURCES = ",".join(f"raftkv/{package}" for package in PACKAGES)
 
 OPERATIONS = re.compile(
     r"""
@@ -72,11 +73,10 @@ def exemptions():
 
 def measure(first, seeds, jobs, directory):
     """Run `raftkv verify` on the seeds in `jobs` processes, and return the coverage report of each."""
-    sources = ",".join(f"raftkv/{package}" for package in PACKAGES)
     processes = []
     for job in range(jobs):
         start, end = seeds * job // jobs, seeds * (job + 1) // jobs
-        slipcover = ["-m", "slipcover", "--json", "--out", f"{directory}/{job}.json", "--source", sources]
+        slipcover = ["-m", "slipcover", "--json", "--out", f"{directory}/{job}.json", "--source", SOURCES]
         verify = [
             "-m",
             "raftkv_cli",

@@ -1,0 +1,101 @@
+# Installs the programs and packages that the tests need, and exports the variables that lead to them.
+# .ci/run and .ci/with-tools source this file, after defining `step`.
+
+export CONSTRAINTS=${CONSTRAINTS-.ci/constraints.txt} # a new release of another package must not fail a change
+export STRICT_SKIPS=1                                 # a skip that tests/skips.py does not list is a failure
+export PATH=$PATH:$PWD/build/bin
+unset PYTHONDONTWRITEBYTECODE # as in the Makefile: compile each module once, not in every process
+
+if [ "$(git rev-parse --is-shallow-repository)" != false ]; then
+    echo "the checks need the git history; run them in a clone, after git fetch --unshallow" >&2
+    exit 1
+fi
+
+without_services() ( # COMMAND…: run it under a policy that keeps Debian's packages from starting their servers
+    policy=/usr/sbin/policy-rc.d
+    if [ ! -e "$policy" ]; then # a machine's own policy stays in force
+        trap 'rm -f "$policy"' EXIT
+        printf '#!/bin/sh\nexit 101\n' > "$policy"
+        chmod +x "$policy"
+    fi
+    "$@"
+)
+
+need() { # PROGRAM PACKAGE: make sure that PROGRAM is on the path; install PACKAGE if permitted
+    if command -v "$1" > /dev/null; then
+        return
+    fi
+    if [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; then
+        apt-get update -qq
+        without_services env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2"
+    fi
+    command -v "$1" > /dev/null || {
+        echo "$1 is missing and cannot be installed from here; install the package $2 and run this again" >&2
+        exit 1
+    }
+}
+
+from_conda() { # NAME PACKAGE: install PACKAGE into build/NAME, unless it is there
+    if [ ! -e "build/$1/$2.stamp" ]; then
+        rm -rf "build/$1"
+        micromamba create --yes --quiet --prefix "$PWD/build/$1" --channel conda-forge "$2"
+        touch "build/$1/$2.stamp"
+    fi
+}
+
+need_from_conda() { # PROGRAM PACKAGE: like `need`, for a program that Debian lacks
+    if command -v "$1" > /dev/null; then
+        return
+    fi
+    command -v micromamba > /dev/null || {
+        echo "$1 is missing; install it or micromamba, and run this again" >&2
+        exit 1
+    }
+    from_conda "$1" "$2"
+    mkdir -p build/bin
+    ln -sf "../$1/bin/$1" build/bin/
+}
+
+programs() {
+    need make make
+    need redis-server redis-server   # the conformance tests compare replies with a real Redis
+    need etcd etcd-server            # and the registry with a real etcd
+    need redis-cli redis-tools       # the end-to-end tests drive a node with it
+    need promtool prometheus         # checks the metrics, the alert rules and the dashboard
+    need strace strace               # chaos uses it to inject fsync errors
+    need npm npm                     # installs the JavaScript clients
+    need rsync rsync                 # a test puts a data directory back with it
+    need_from_conda helm 'kubernetes-helm=4'
+    need_from_conda actionlint 'actionlint=1.7'
+}
+
+newer_servers() { # each in its own environment, because both packages have a redis-server
+    from_conda redis 'redis-server=8.8'
+    from_conda valkey 'valkey-server=9.1'
+}
+
+client_python() { # only pysyncobj, which is pure Python, may come as source: users must not need a compiler
+    rm -rf build/python3.15
+    micromamba create --yes --quiet --prefix "$PWD/build/python3.15" --channel conda-forge 'python=3.15' pip
+    mkdir build/python3.15/source # a build in the checkout would keep modules that have since been removed
+    cp -r raftkv cli benchmarks setup.cfg pyproject.toml README.md LICENSE build/python3.15/source
+    build/python3.15/bin/python -m pip install --quiet --root-user-action ignore ${CONSTRAINTS:+-c "$CONSTRAINTS"} \
+        --only-binary :all: --no-binary pysyncobj './build/python3.15/source[fs,tls]'
+}
+
+if [ -z "${RAFTKV_VECTORS-}" ] && [ -d ../shared/vectors ]; then
+    export RAFTKV_VECTORS=$PWD/../shared/vectors
+fi
+step "system packages" programs
+if [ -z "${NEWER_REDIS_SERVERS-}" ] && command -v micromamba > /dev/null; then
+    step "Redis 8 and Valkey" newer_servers
+    export NEWER_REDIS_SERVERS=$PWD/build/redis/bin/redis-server:$PWD/build/valkey/bin/valkey-server
+fi
+if [ -z "${CLIENT_PYTHON-}" ] && command -v micromamba > /dev/null; then
+    step "installation on Python 3.15" client_python
+    export CLIENT_PYTHON=$PWD/build/python3.15/bin/python
+fi
+step "installation" make install node-packages
+export NODE_PATH=$PWD/build/node/node_modules REQUIRE_NODE_PACKAGES=1 # a test fails instead of being skipped
+export OLD_REDIS_PY_DIR=$PWD/build/old-redis-py
+step "redis-py 7.4" .venv/bin/python -m pip install --quiet --no-deps --upgrade --target "$OLD_REDIS_PY_DIR" redis==7.4.1

@@ -1,0 +1,81 @@
+"""The release check resumes, goes on after a failure, and counts only real passes."""
+
+import sys
+
+import click
+import pytest
+
+from tests.release import runner
+from tests.release.runner import Job, ReleaseCheck
+from tests.repositories import commit_all
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def root(tmp_path):
+    (tmp_path / ".gitignore").write_text("build\n__pycache__\n")
+    (tmp_path / "test_one.py").write_text("import pytest\ndef test_one(): pytest.skip()\n")
+    commit_all(tmp_path)
+    return tmp_path
+
+
+def job(name, command="true"):
+    return Job(name, f"echo {name} >> build/started; {command}", alone=True)
+
+
+def run(root, jobs, time_for=99):
+    """Return the verdict, and the names of the jobs that were started."""
+    check = ReleaseCheck(root)
+    started = root / "build/started"
+    started.write_text("")
+    check.run(jobs, lambda: len(started.read_text().split()) < time_for)
+    return check.report(jobs), started.read_text().split()
+
+
+def test_it_goes_on_after_a_failure_and_resumes_with_the_jobs_that_have_not_run(root, capsys):
+    jobs = [job("a", "test -e build/repaired"), job("b"), job("c")]
+    assert run(root, jobs, time_for=2) == (False, ["a", "b"])
+    assert capsys.readouterr().out.endswith("1 of 3 jobs passed\nfailed: a\nnot run: c\n")
+    (root / "build/repaired").touch()
+    assert run(root, jobs) == (True, ["c", "a"])
+    assert run(root, jobs) == (True, [])
+
+
+def test_a_job_that_has_not_run_is_no_pass(root):
+    assert run(root, [job("a"), job("b")], time_for=1) == (False, ["a"])
+
+
+def test_results_hold_only_for_their_commit(root):
+    assert run(root, [job("a")]) == (True, ["a"])
+    (root / "new.py").touch()
+    with pytest.raises(click.ClickException):
+        ReleaseCheck(root)
+    commit_all(root)
+    assert run(root, [job("a")]) == (True, ["a"])
+
+
+def test_an_edit_during_a_job_fails_it_and_ends_the_run(root):
+    edit = job("a", "echo >> test_one.py")
+    check = ReleaseCheck(root)
+    assert run(root, [edit, job("b")]) == (False, ["a"])
+    assert check.result_of(edit).failure
+
+
+def test_a_job_that_skips_every_test_fails(root):
+    skipping = job("a", f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 '{sys.executable}' -m pytest -q")
+    assert run(root, [skipping]) == (False, ["a"])
+    assert ReleaseCheck(root).result_of(skipping).skipped == 1
+
+
+def test_a_hung_job_fails(root, monkeypatch):
+    monkeypatch.setattr(runner, "TIMEOUT_S", 0.1)
+    hung = job("a", "sleep 300")
+    run(root, [hung])
+    assert ReleaseCheck(root).result_of(hung).failure == "timeout"
+
+
+def test_two_jobs_run_at_once_and_before_those_that_run_alone(root):
+    meet = "mkfifo build/pipe || true; "
+    writer, reader = Job("writer", meet + "echo x > build/pipe"), Job("reader", meet + "cat build/pipe > build/read")
+    assert run(root, [job("a", "test -s build/read"), writer, reader]) == (True, ["a"])
