@@ -14,6 +14,10 @@ from raftkv.backup.transfers import MAX_FILE_BYTES, OnProgress, read_whole
 from raftkv.backup.urls import no_warning, open_file_system
 
 
+class MissingBucket(OSError):
+    """The store says that the bucket does not exist. A writer may go on, because some stores create it at the first write."""
+
+
 class Entry(NamedTuple):
     """What a listing says about a name. A link is not a directory."""
 
@@ -27,6 +31,13 @@ def s3_error_code(error: BaseException) -> str:
         case {"Error": {"Code": str(code)}}:
             return code
     return ""
+
+
+def s3_failure(error: FileNotFoundError) -> OSError:
+    """Return what to raise for a 404 that does not mean a missing file."""
+    code = s3_error_code(error)
+    kind = MissingBucket if code == "NoSuchBucket" else OSError
+    return kind(str(error) if code in str(error) else f"{error} ({code})")
 
 
 class _Upload:
@@ -121,7 +132,7 @@ class RemoteDirectory:
             entries = self._system.ls(self._path or "/", detail=True)
         except FileNotFoundError as error:
             if s3_error_code(error):  # through a chained URL; S3 lists an unused prefix without an error
-                raise OSError(str(error)) from error
+                raise s3_failure(error) from error
             return {}
         return {
             entry["name"].rstrip("/").rpartition("/")[2]: Entry(

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from typing import Any, BinaryIO, Final, cast
 
-from raftkv.backup.remote import Entry, RemoteDirectory, s3_error_code
+from raftkv.backup.remote import Entry, MissingBucket, RemoteDirectory, s3_error_code, s3_failure
 from raftkv.backup.s3_files import S3Reader, S3Writer
 from raftkv.backup.s3_requests import Bucket
 from raftkv.backup.transfers import MAX_FILE_BYTES, read_whole
@@ -34,42 +34,47 @@ class S3Directory(RemoteDirectory):
 
     def exists(self) -> bool:
         try:
-            self._list_page(MaxKeys=1)
-        except OSError as error:
-            if s3_error_code(error) == "NoSuchBucket":
-                return False
-            raise
+            self._list_page(self._prefix.lstrip("/"), MaxKeys=1)
+        except MissingBucket:
+            return False
         return True
 
-    def _list_page(self, **parameters: Any) -> dict[str, Any]:
+    def _list_page(self, prefix: str, **parameters: Any) -> dict[str, Any]:
         try:
-            page = self._requests.call("list_objects_v2", Prefix=self._prefix, Delimiter="/", **parameters)
+            page = self._requests.call("list_objects_v2", Prefix=prefix, Delimiter="/", **parameters)
         except FileNotFoundError as error:  # S3 lists an unused prefix without an error
-            raise OSError(str(error)) from error
+            raise s3_failure(error) from error
         if _LISTING_FIELDS.isdisjoint(page):
             raise OSError("the reply is not an S3 listing; check AWS_ENDPOINT_URL and any proxy")
         return page
 
-    def _pages(self) -> Iterator[dict[str, Any]]:
-        page, tokens = self._list_page(), set()
+    def _pages(self, prefix: str) -> Iterator[dict[str, Any]]:
+        page, tokens = self._list_page(prefix), set()
         while page.get("IsTruncated"):
             yield page
             token = page.get("NextContinuationToken")
             if not token or token in tokens:
                 raise OSError("the listing is incomplete, and the store does not continue it")
             tokens.add(token)
-            page = self._list_page(ContinuationToken=token)
+            page = self._list_page(prefix, ContinuationToken=token)
         yield page
 
-    def _entries(self) -> dict[str, Entry]:
-        entries = {}
-        for page in self._pages():
+    def _keys(self, prefix: str) -> dict[str, Entry]:
+        keys = {}
+        for page in self._pages(prefix):
             for file in page.get("Contents", ()):
-                entries[file["Key"].rpartition("/")[2]] = Entry(is_directory=False, size=file["Size"])
+                keys[file["Key"]] = Entry(is_directory=False, size=file["Size"])
             for directory in page.get("CommonPrefixes", ()):
-                if directory["Prefix"] != self._prefix:
-                    entries[directory["Prefix"].removesuffix("/").rpartition("/")[2]] = Entry(is_directory=True)
-        entries.pop("", None)  # the directory's own marker
+                keys[directory["Prefix"]] = Entry(is_directory=True)
+        keys.pop(prefix, None)  # the directory's own marker
+        return keys
+
+    def _entries(self) -> dict[str, Entry]:
+        keys = self._keys(self._prefix.lstrip("/"))
+        if not keys and self._prefix.startswith("/"):  # in BUCKET//PATH, only some stores drop the second slash
+            keys = {key: entry for key, entry in self._keys(self._prefix).items() if key.startswith(self._prefix)}
+        entries = {key.removesuffix("/").rpartition("/")[2]: entry for key, entry in keys.items()}
+        entries.pop("", None)
         return entries
 
     @contextmanager

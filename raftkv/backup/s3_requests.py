@@ -16,11 +16,14 @@ from typing import Any, Final, TypeVar
 import s3fs
 
 from raftkv.backup import transfers
-from raftkv.backup.remote import s3_error_code
+from raftkv.backup.remote import s3_error_code, s3_failure
 
 ATTEMPTS: Final = 5
 """As in s3fs. botocore also retries within each attempt."""
 
+_LARGE_UPLOAD_BYTES: Final = 256 << 10
+_LARGE_UPLOAD_REPLY_S: Final = 55.0
+"""Less than a stall, so that the upload is repeated if its reply was lost."""
 _POLL_S: Final = 0.25
 _TRANSIENT_CODES: Final = ("SlowDown", "XAmzContentSHA256Mismatch")
 
@@ -55,14 +58,19 @@ class Bucket:
             parameters = parameters | {"Body": stream}
         # A completion may take minutes. S3 sends spaces meanwhile, and the read timeout notices if they stop.
         is_limited = method != "complete_multipart_upload"
-        request = self._system._call_s3(method, self._system.req_kw, Bucket=self._name, **parameters)
         try:
-            reply: dict[str, Any] = self.run(request, stream.tell, is_limited=is_limited)
+            reply: dict[str, Any] = self.run(self._request(method, parameters), stream.tell, is_limited=is_limited)
         except FileNotFoundError as error:
-            if (code := s3_error_code(error)) == "NoSuchKey":
+            if s3_error_code(error) == "NoSuchKey":
                 raise
-            raise OSError(f"{error} ({code})" if code else str(error)) from error.__cause__
+            raise s3_failure(error) from error.__cause__
         return reply
+
+    async def _request(self, method: str, parameters: dict[str, object]) -> Any:
+        if "Body" in parameters and "read_timeout" not in self._system.config_kwargs:
+            client = await self._system.set_session()
+            client.meta.events.register("before-parameter-build.s3", _allow_for_buffers, unique_id=__name__)
+        return await self._system._call_s3(method, self._system.req_kw, Bucket=self._name, **parameters)
 
     def run(
         self, request: Coroutine[Any, Any, _Result], sent: Callable[[], int] = lambda: 0, *, is_limited: bool = True
@@ -83,6 +91,13 @@ class Bucket:
         result = future.result()
         self._on_progress()
         return result
+
+
+def _allow_for_buffers(params: dict[str, Any], context: dict[str, Any], **_: object) -> None:
+    """Wait longer for the reply to a large upload. On a slow link, megabytes are still in buffers when the wait begins."""
+    body = params.get("Body")
+    if isinstance(body, BytesIO) and len(body.getvalue()) >= _LARGE_UPLOAD_BYTES:
+        context["read_timeout"] = _LARGE_UPLOAD_REPLY_S
 
 
 def is_transient(error: Exception) -> bool:

@@ -94,6 +94,26 @@ def test_a_missing_bucket_is_not_empty(s3):
     assert_fails(location.delete, "file")
 
 
+def test_a_store_may_create_its_bucket_at_the_first_write(s3):
+    """SeaweedFS does that for an administrator."""
+    answer_next(s3, _error(404, "NoSuchBucket"))
+    assert len(backed_up("s3://backups/monday", filled().store).names()) == 2
+
+
+@pytest.mark.parametrize("prefix", ["app/", "/app/"])
+def test_a_double_slash_hides_no_file_whether_or_not_the_store_keeps_it(s3, prefix):
+    s3.objects |= {prefix: b"", f"{prefix}file": b"data"}
+    assert locate("s3://backups//app").names() == ["file"]
+
+
+def test_a_large_upload_outlasts_the_usual_wait_for_a_reply(s3, monkeypatch):
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
+    monkeypatch.setattr("s3fs.S3FileSystem.read_timeout", 0.01)
+    s3.deny = lambda method, query: threading.Event().wait(0.2)
+    locate("s3://backups").put("large", bytes(1 << 20))
+    assert len(s3.objects["large"]) == 1 << 20
+
+
 def test_a_bare_404_means_missing_only_if_the_listing_agrees(s3, location):
     for call in location.get, location.read, location.delete:
         answer_next(s3, PROXY_404)
