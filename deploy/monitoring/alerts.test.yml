@@ -341,6 +341,8 @@ tests:
         values: 500x30
       - series: 'raftkv_backup_log_interval_seconds{job="long interval", instance="n1"}'
         values: 600x30
+      - series: 'raftkv_backup_log_forked{job="just forked", instance="n1"}'
+        values: 0x18 1x10
       - series: 'raftkv_backup_log_problem{job="forked", instance="n1"}'
         values: 1x30
     promql_expr_test:
@@ -349,6 +351,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftkvBackupBehind", job="hung"}', value: 1}
           - {labels: '{alertname="RaftkvBackupBehind", job="old leader"}', value: 1}
+          - {labels: '{alertname="RaftkvBackupForked", job="just forked"}', value: 1}
           - {labels: '{alertname="RaftkvBackupProblem", job="forked"}', value: 1}
 
   - name: a group is suspended, with other users and an old backup

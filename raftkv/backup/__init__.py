@@ -21,6 +21,8 @@ archive         writing a backup, and reading one with all checks
 download        reading the rows from a node, over its client port
 retention       the names of scheduled backups, and deleting the old ones
 child           the process in which a node writes scheduled backups to a URL
+requests        what the node asks of that process
+watchdog        the limit on a backup's time without progress
 restore         filling an empty data directory from a backup
 ==============  ==========================================================================
 

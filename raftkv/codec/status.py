@@ -80,6 +80,7 @@ class BackupLogReport(Struct, frozen=True):
         lag_ms: How long ago the node applied the entry after `index`; 0 if there is none.
         failures: The uploads that have failed on this node.
         problem: Why the log does not advance, or why a restore would not take it. Empty if the node knows no reason.
+        forked: The leader has found that a restore would not choose its log without `--log`.
     """
 
     interval_ms: int
@@ -87,6 +88,7 @@ class BackupLogReport(Struct, frozen=True):
     lag_ms: int = 0
     failures: int = 0
     problem: str = ""
+    forked: bool = False
 
 
 class HistoryReport(Struct, frozen=True):

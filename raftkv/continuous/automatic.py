@@ -2,14 +2,15 @@
 
 Invariants:
 
-- A node starts empty only if the location exists, can be listed, and holds no backup of any kind.
+- A node starts empty only if the location exists, can be listed, and holds no backup of any kind. What an interrupted
+  scheduled backup has left is none.
 - The restored state is uploaded as a full backup before the node serves. So its first write already has a base, however
   soon the machine is lost again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.backup.archive import Progress
@@ -21,6 +22,7 @@ from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.header import LOG_NAME, Header, log_name
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay, emptiness_of
+from raftkv.continuous.retention import prune_ancestors
 from raftkv.errors import BackupError
 from raftkv.kv.store import Rows
 
@@ -34,13 +36,15 @@ def find_newest(
     check_exists(location)
     catalog = Catalog(location, passphrase)
     if not catalog.unreadable and all(log.is_empty() and not log.ancestors for log in catalog.logs.values()):
-        if (other := _find_other_backup(location, depth=2)) is not None:
+        if (other := _find_other_backup(location, 2, catalog.incomplete)) is not None:
             raise BackupError(
                 f"{other} is a backup, but not a complete scheduled one in backup_to itself; correct backup_to, restore "
                 "it with `raftkv backup restore`, or move it away"
             )
         for log in catalog.logs.values():
             warn(f"{emptiness_of(log)}. The node starts empty")
+        for name in catalog.incomplete:
+            warn(f"{location.child(name)} is incomplete, and there is no other backup. The node starts empty")
         return None
     replay = Replay(catalog, catalog.choose()[0], None, warn)
     if replay.source.cluster_name != cluster_name:
@@ -51,13 +55,13 @@ def find_newest(
     return replay
 
 
-def _find_other_backup(location: Location, depth: int) -> Location | None:
+def _find_other_backup(location: Location, depth: int, ignored: Collection[str] = ()) -> Location | None:
     with reported(location, "list"):
         if not {MANIFEST_FILE, DATA_FILE}.isdisjoint(location.names()):
             return location
         names = location.directories() if depth else []
     for name in names:
-        is_ignored = name.startswith(".") or name == "lost+found" or LOG_NAME.match(name)
+        is_ignored = name.startswith(".") or name in ("lost+found", *ignored) or LOG_NAME.match(name)
         if not is_ignored and (found := _find_other_backup(location.child(name), depth - 1)):
             return found
     return None
@@ -77,3 +81,9 @@ def publish(location: Location, passphrase: bytes | None, heir: Header, rows: Ro
     Log(location, log_name(source), passphrase).write_header(heir)
     backups = BackupSet(location, source.cluster_name, source.cluster_id, source.origin)
     backups.add(source, pages_of(rows), passphrase, progress)
+
+
+def prune_after_restore(replay: Replay, heir: Header, keep: int, period_ms: int) -> list[str]:
+    """Like `prune_ancestors`, once `heir` is published. It does not read all earlier runs again."""
+    replay.catalog.log(log_name(heir.source)).bases = [heir.source]
+    return prune_ancestors(replay.catalog, heir, keep, period_ms)

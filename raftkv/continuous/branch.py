@@ -6,8 +6,10 @@ entries. So two nodes that upload at once make two valid branches, and need no l
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
+from raftkv.backup.retention import name_of
 from raftkv.continuous.entries import Entries
 from raftkv.continuous.pieces import ROOT, Content, Piece, Point
 from raftkv.continuous.requests import Add, Caller, Has, ListBases, ReadTip
@@ -19,6 +21,7 @@ class Branch:
     """Continues the log that `destination` has opened. It blocks, and must be replaced after an error.
 
     If the history connects to no piece, it begins at the newest full backup, at the empty state, or at the present.
+    It does not begin at a backup that `unverified` names.
 
     Attributes:
         first: the index at which it began. A full backup from there on is a base for the rest.
@@ -26,17 +29,14 @@ class Branch:
         skipped: the entries between the log's earlier pieces and this branch, which no piece holds.
     """
 
-    def __init__(self, destination: Caller, entries: Entries) -> None:
+    def __init__(self, destination: Caller, entries: Entries, unverified: Callable[[], list[str]] = list) -> None:
+        self._unverified = unverified
         self._destination = destination
         self._stored_index = 0
         self.tip, self.end = self._find_tip(entries) or self._begin(entries)
         self.skipped = range(self._stored_index + 1, self.tip.after + 1) if self._stored_index else range(0)
         self.first = self.end.index
-        self._first_tip = self._checked_tip = self.tip
-
-    def continues(self, other: Branch) -> bool:
-        """Return whether this branch began at the tip of `other`, or at the piece after it."""
-        return other.tip.id in (self._first_tip.id, self._first_tip.parent)
+        self._checked_tip = self.tip
 
     def is_still_stored(self) -> bool:
         """Return False if the destination may have been emptied or replaced since the last call. Uploads do not tell."""
@@ -63,7 +63,8 @@ class Branch:
 
     def _begin(self, entries: Entries) -> tuple[Piece, Point]:
         """Upload a piece without a parent. After a gap it is empty, and keeps a restore from ending before the gap."""
-        if bases := self._destination.call(ListBases()):
+        listed = self._destination.call(ListBases())
+        if bases := [base for base in listed if name_of(base) not in self._unverified()]:
             start = _confirmed(entries, bases[0].index, bytes.fromhex(bases[0].digest))
         else:
             start = entries.point(0)

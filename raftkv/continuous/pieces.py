@@ -10,7 +10,7 @@ import re
 import secrets
 import struct
 import zlib
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, BinaryIO, Final, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -28,6 +28,7 @@ FORMAT_VERSION: Final = 1
 _NAME: Final = re.compile(r"([0-9]{1,13})-([0-9]{1,18})-([0-9]{1,18})-([0-9a-f]{16})-([0-9a-f]{16})")
 _FIELDS: Final = struct.Struct("<8sH16sQII")
 _HEADER_BYTES: Final = _FIELDS.size + 4
+_CHUNK_BYTES: Final = 1 << 20
 _NO_SALT: Final = bytes(SALT_BYTES)
 
 
@@ -108,11 +109,35 @@ def framed(salt: bytes, number: int, payload: bytes) -> bytes:
     return fields + zlib.crc32(fields).to_bytes(4, "little") + payload
 
 
+def _has_header(data: bytes) -> bool:
+    checksum = zlib.crc32(data[: _FIELDS.size]).to_bytes(4, "little")
+    return data.startswith(MAGIC) and checksum == data[_FIELDS.size : _HEADER_BYTES]
+
+
+def read_framed(file: BinaryIO) -> bytes:
+    """Return the file of a piece. If it is longer than its header allows, return only enough to show the damage."""
+    data = bytearray(start := file.read(_CHUNK_BYTES))
+    if len(start) == _CHUNK_BYTES and _has_header(start):
+        *_, length, _ = _FIELDS.unpack_from(start)
+        while len(data) - _HEADER_BYTES <= length <= MAX_PAGE_BYTES and (chunk := file.read(_CHUNK_BYTES)):
+            data += chunk
+    return bytes(data)
+
+
+def is_torn(data: bytes) -> bool:
+    """Return whether the file `data` lacks its end. This needs no key."""
+    try:
+        _unframed(data)
+    except BackupError as error:
+        return isinstance(error, TornPiece)
+    return False
+
+
 def _unframed(data: bytes) -> tuple[bytes, int, bytes]:
     if len(data) < _HEADER_BYTES or not any(data):  # a power failure can leave zeros
         raise TornPiece("it is incomplete")
-    magic, version, salt, number, length, checksum = _FIELDS.unpack_from(data)
-    if magic != MAGIC or zlib.crc32(data[: _FIELDS.size]).to_bytes(4, "little") != data[_FIELDS.size : _HEADER_BYTES]:
+    _, version, salt, number, length, checksum = _FIELDS.unpack_from(data)
+    if not _has_header(data) or length > MAX_PAGE_BYTES:
         raise DamagedPiece("its header is damaged")
     if version != FORMAT_VERSION:
         raise BackupError(f"upgrade raftkv: it has format {version}, this release knows {FORMAT_VERSION}")

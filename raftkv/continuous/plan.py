@@ -11,7 +11,6 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from datetime import UTC
 from itertools import islice
 from typing import Final, NamedTuple
@@ -19,13 +18,12 @@ from typing import Final, NamedTuple
 from raftkv.backup.manifest import Source
 from raftkv.continuous.log import Log
 from raftkv.continuous.pieces import ROOT, Content, DamagedPiece, OtherKey, Piece, TornPiece
+from raftkv.continuous.times import OVERLAPPING, offset_near
 from raftkv.errors import BackupError
 from raftkv.history.moments import shown
 from raftkv.history.protocol import Moment, Place
 
 _CLOCK_TOLERANCE_MS: Final = 60_000
-_OVERLAPPING: Final = 16
-"""How many of the pieces that end after a time are searched for one that begins before it."""
 
 
 class Plan(NamedTuple):
@@ -201,10 +199,10 @@ def _piece_with(log: Log, place: Place) -> Piece:
 
 
 def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
-    offset_ms = _offset_near(log, wall_ms)
+    offset_ms = offset_near(log, wall_ms, warn)
     clock_ms, time = wall_ms - offset_ms, shown(wall_ms, UTC)
     before = next(log.newest_first(clock_ms), None)
-    later = list(islice(log.oldest_first(clock_ms), _OVERLAPPING))
+    later = list(islice(log.oldest_first(clock_ms), OVERLAPPING))
     problem = f"{log.location} does not hold the state of {time}"
     for piece in later:
         try:
@@ -221,26 +219,14 @@ def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
         return follow_parents(log, piece, Place(index))
     earlier = [base for base in log.bases if _order_of(base, offset_ms)[0] <= clock_ms]
     for base in earlier:
-        if wall_ms <= base.created_ms:  # nothing was written between the two
+        is_latest = before is None or before.order <= _order_of(base, offset_ms)
+        if is_latest and wall_ms <= base.created_ms:  # nothing was written between the two
             return _only(base)
     last = max([0 if before is None else before.last, *(base.index for base in earlier)])
     if later or any(base.index > last for base in log.bases):
         raise Break(problem, last)
     warn(f"the backup ends before {time}: the cluster was idle, or did not upload its last writes")
     return _plan_end(log, warn)
-
-
-def _offset_near(log: Log, wall_ms: int) -> int:
-    """Return the wall clock minus the log's clock at about `wall_ms`. It changes when the wall clocks are set."""
-    latest_ms = _first_offset(log, log.newest_first(), 0)
-    return _first_offset(log, log.oldest_first(wall_ms - latest_ms), latest_ms)
-
-
-def _first_offset(log: Log, pieces: Iterator[Piece], default_ms: int) -> int:
-    for piece in islice(pieces, _OVERLAPPING):
-        with suppress(DamagedPiece, OtherKey):
-            return log.read(piece).offset_ms
-    return default_ms
 
 
 def _advice(log: Log, limit: int) -> str:

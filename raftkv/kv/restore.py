@@ -56,12 +56,9 @@ def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new
     """
     before = read_position(store)
     _end_leases(store, before)
-    counters = dict.fromkeys((COUNTERS + name for name in COUNTER_NAMES), b"")
-    counters.update(store.scan(COUNTERS, prefix_end(COUNTERS)))
-    revision = history.extent(Keyspace(store, before.clock_ms)).revision
-    if max(before.index, revision, *map(int.from_bytes, counters.values())) >= now_us:
+    if highest_number(store) >= now_us:
         raise BackupError("this machine's clock is behind an earlier restore of the cluster; correct it and try again")
-    writes: Writes = dict.fromkeys(counters, u64(now_us))
+    writes: Writes = dict.fromkeys(_counters(store), u64(now_us))
     # An empty history that begins at the base: every older watch position is reported as compacted.
     writes[HISTORY_EXTENT] = msgspec.msgpack.encode(history.Extent(revision=now_us, compacted=now_us))
     writes.update({space.cleared_row: u64(now_us) for space in SPACES})
@@ -83,6 +80,19 @@ def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new
     )
     store.write(writes, cleared)
     return read_position(store)
+
+
+def highest_number(store: Store) -> int:
+    """Return the highest index, revision or counter in the state."""
+    position = read_position(store)
+    revision = history.extent(Keyspace(store, position.clock_ms)).revision
+    return max(position.index, revision, *map(int.from_bytes, _counters(store).values()))
+
+
+def _counters(store: Store) -> dict[bytes, bytes]:
+    counters = dict.fromkeys((COUNTERS + name for name in COUNTER_NAMES), b"")
+    counters.update(store.scan(COUNTERS, prefix_end(COUNTERS)))
+    return counters
 
 
 def _end_leases(store: Store, position: Position) -> None:

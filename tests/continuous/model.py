@@ -15,7 +15,7 @@ from raftkv.continuous.entries import Entries
 from raftkv.continuous.header import Header, log_name
 from raftkv.continuous.pieces import Point
 from raftkv.continuous.replay import Replay
-from raftkv.continuous.requests import Audit, Open, Prune, Session
+from raftkv.continuous.requests import Audit, FindFork, Open, Prune, Session
 from raftkv.history.spans import Record
 from raftkv.kv.restore import begin_restored_state
 from raftkv.raft.membership import encode_configuration
@@ -94,7 +94,7 @@ class Directory:
     def directories(self):
         return sorted({path.partition("/")[0] for path in self._below() if "/" in path})
 
-    def get(self, name):
+    def get(self, name, max_bytes=None):
         if self._prefix + name not in self._bucket.files:
             raise FileNotFoundError(name)
         return self._bucket.files[self._prefix + name]
@@ -119,7 +119,7 @@ class Directory:
         """A bucket has no directories."""
 
 
-class _Span:
+class Span:
     def __init__(self, start, records):
         self.index, self.clock_ms, self.checkpoint_digest = start.index, start.clock_ms, start.digest
         self.last = start.index + len(records)
@@ -174,7 +174,7 @@ class Cluster:
             self.purge()
 
     def entries(self):
-        return Entries([_Span(self.start, [*self.records])], self.present, 0)
+        return Entries([Span(self.start, [*self.records])], self.present, 0)
 
     def session(self):
         session = Session("", self.key)
@@ -197,6 +197,9 @@ class Cluster:
 
     def audit(self):
         return self.session().call(Audit(self.branch.tip))
+
+    def fork(self):
+        return self.session().call(FindFork())
 
     def back_up(self, keep=24, *, keep_in_line=None, has_log=True):
         self.bucket.now_ms += 1

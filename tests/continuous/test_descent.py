@@ -20,7 +20,7 @@ def assert_refused(*clusters):
     for cluster in clusters:
         assert f"--log {cluster.log}" in str(refusal.value)
         assert bucket.restored(log=cluster.log) == cluster.state
-        assert cluster.audit().ambiguity
+        assert cluster.fork()
 
 
 def test_unrelated_clusters_are_refused():

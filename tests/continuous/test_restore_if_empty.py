@@ -35,7 +35,7 @@ def assert_refused(directory, destination, reason, **settings):
 @pytest.mark.parametrize("settings", [{}, {"shared": True}, {"backup_key": PASSPHRASE}], ids=["plain", "shared", "key"])
 def test_each_run_continues_the_last_and_old_backups_go(tmp_path, backups, settings):
     assert [count_run(tmp_path / name, backups, backup_keep=2, **settings) for name in "abcd"] == [1, 2, 3, 4]
-    assert len([*backups.iterdir()]) == 4
+    assert 2 <= len([*backups.glob("*/manifest.json")]) <= 3  # the first of this hour stays too
 
 
 def test_an_ephemeral_node_is_restored(backups):

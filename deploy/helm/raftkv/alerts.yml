@@ -254,6 +254,13 @@ groups:
           summary: "Losing all machines of {{ $labels.job }} would lose the writes of the last {{ $value | humanizeDuration }}"
           description: "The continuous backup is behind. Run raftkv doctor for the cause."
 
+      - alert: RaftkvBackupForked
+        expr: max by (job, group) (raftkv_backup_log_forked) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A restore of {{ $labels.job }} would refuse to choose among the backups in its location"
+          description: "Run raftkv doctor for the cause."
+
       - alert: RaftkvBackupProblem
         expr: max by (job, group) (raftkv_backup_log_problem) == 1
         for: 10m

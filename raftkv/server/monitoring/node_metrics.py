@@ -151,6 +151,7 @@ def _backups(io: NodeIo) -> Iterator[Metric]:
     yield gauge(
         "raftkv_backup_log_problem", "1 while the continuous backup has a known problem", int(bool(log.problem))
     )
+    yield gauge("raftkv_backup_log_forked", "1 while a restore would not choose this log by itself", int(log.forked))
     yield counter("raftkv_backup_log_failures_total", "Uploads of new writes that failed on this node", log.failures)
 
 

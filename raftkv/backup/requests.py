@@ -1,0 +1,126 @@
+"""What a node asks of the child process that writes its scheduled backups. Most are methods of `BackupSet`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
+
+from msgspec import Struct
+
+from raftkv.backup.location import check_exists, locate, no_warning
+from raftkv.backup.manifest import Manifest, Source
+from raftkv.backup.retention import BackupSet
+from raftkv.codec.origin import Origin
+
+_Result_co = TypeVar("_Result_co", covariant=True)
+
+
+class Destination(Struct, frozen=True):
+    """Where the scheduled backups of a cluster are, and what identifies them."""
+
+    where: str
+    cluster_name: str
+    cluster_id: str
+    origin: Origin
+    must_exist: bool = False
+
+    def open(
+        self, warn: Callable[[str], None] = no_warning, on_progress: Callable[[], None] = lambda: None
+    ) -> BackupSet:
+        """Return the backups, in this process. The arguments and errors are those of `locate`."""
+        location = locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress)
+        if self.must_exist:
+            check_exists(location)
+        return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
+
+
+class Session(NamedTuple):
+    """The opened destination, the warnings from opening it, and the way to the node."""
+
+    backups: BackupSet
+    warnings: list[str]
+    pages: Callable[[], Iterator[bytes]]
+    on_progress: Callable[[], None]
+
+
+class Request(Protocol[_Result_co]):
+    """A request. `result` is the type that `run` returns."""
+
+    result: ClassVar[Any]
+
+    def run(self, session: Session) -> _Result_co:
+        """Carry out the request. It blocks, and raises `BackupError`."""
+
+
+class Warnings(Struct, frozen=True, tag=True):
+    """Returns the warnings from opening the destination."""
+
+    result: ClassVar[Any] = list[str]
+
+    def run(self, session: Session) -> list[str]:
+        return session.warnings
+
+
+class NewestTime(Struct, frozen=True, tag=True):
+    """See `BackupSet.newest_ms`."""
+
+    result: ClassVar[Any] = int
+    not_after_ms: int
+
+    def run(self, session: Session) -> int:
+        return session.backups.newest_ms(self.not_after_ms)
+
+
+class NewestHasSlots(Struct, frozen=True, tag=True):
+    """See `BackupSet.newest_has_slots`."""
+
+    result: ClassVar[Any] = bool
+    start: int
+    stop: int
+
+    def run(self, session: Session) -> bool:
+        return session.backups.newest_has_slots(range(self.start, self.stop))
+
+
+class Add(Struct, frozen=True, tag=True):
+    """See `BackupSet.add`."""
+
+    result: ClassVar[Any] = Manifest
+    source: Source
+    passphrase: bytes | None
+
+    def run(self, session: Session) -> Manifest:
+        return session.backups.add(self.source, session.pages(), self.passphrase, lambda *_: session.on_progress())
+
+
+class Prune(Struct, frozen=True, tag=True):
+    """See `BackupSet.prune`."""
+
+    result: ClassVar[Any] = list[str]
+    verified: Source
+    keep: int
+    period_ms: int
+
+    def run(self, session: Session) -> list[str]:
+        return session.backups.prune(self.verified, self.keep, self.period_ms)
+
+
+class Unrelated(Struct, frozen=True, tag=True):
+    """See `BackupSet.unrelated`."""
+
+    result: ClassVar[Any] = list[str]
+
+    def run(self, session: Session) -> list[str]:
+        return session.backups.unrelated()
+
+
+class Unreadable(Struct, frozen=True, tag=True):
+    """See `BackupSet.unreadable`."""
+
+    result: ClassVar[Any] = list[str]
+
+    def run(self, session: Session) -> list[str]:
+        return session.backups.unreadable()
+
+
+AnyRequest = Warnings | NewestTime | NewestHasSlots | Add | Prune | Unrelated | Unreadable
