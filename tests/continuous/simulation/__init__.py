@@ -1,0 +1,10 @@
+"""A seeded simulation of many runs of a program on one backup location. See docs/internals/simulation.md.
+
+=========  ====================================================================
+scheduler  threads and clocks on virtual time, put in place of the real ones
+store      the location, whose requests fail, hang, tear and lose their replies
+instance   one process: the shipped backup code around a state machine
+checker    the rules
+life       the random events
+=========  ====================================================================
+"""

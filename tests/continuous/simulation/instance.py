@@ -1,0 +1,206 @@
+"""One process of the program. The restore, the uploader, the schedule and their threads are the shipped code.
+
+Raft, the WAL and the history are left out: an entry is applied as it is made, and its record stays in a list.
+"""
+
+from contextlib import suppress
+from types import SimpleNamespace
+
+from msgspec.structs import replace
+
+from raftkv.backup.archive import no_progress
+from raftkv.backup.manifest import describe_state
+from raftkv.backup.restore import begin_state
+from raftkv.continuous.automatic import find_newest, prune_after_restore, publish
+from raftkv.continuous.pieces import Point
+from raftkv.continuous.replay import header_of
+from raftkv.errors import BackupError, RaftkvError
+from raftkv.history.spans import Record
+from raftkv.kv.batch import FORMAT_VERSION, Batch, WallOffsets, encode_batch
+from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.raft import Role
+from raftkv.raft.membership import encode_configuration
+from raftkv.raft.types import Configuration, Entry, EntryKind, Member
+from raftkv.server.backup_export import Exports
+from raftkv.server.backup_log import LogUploader
+from raftkv.server.backup_schedule import BackupSchedule
+from raftkv.server.backup_upkeep import LogUpkeep
+from raftkv.storage.identity import Identity
+from tests.continuous.model import Span
+from tests.continuous.simulation.scheduler import Process
+from tests.kv.driver import empty_store, group
+
+
+class Disk:
+    """A data directory. `writes` has the name of each write that was made here, by its index."""
+
+    def __init__(self, rng):
+        member = Member("n1", rng.randrange(1, 1 << 60), "127.0.0.1:1")
+        self.configuration = encode_configuration(Configuration((member,), ("n1",)))
+        self.identity = Identity(rng.randbytes(16), "raftkv", "n1", member.incarnation, 0, (member,))
+        self.id = self.identity.cluster_id.hex()[:8]
+        self.store = empty_store()
+        self.ancestors = ()
+        self.history_start, self.records = None, []
+        self.writes = {}
+        self.has_gap = False
+
+
+class Instance:
+    """It is also the replica, the history, the event loop and the logger that the backup's code sees."""
+
+    role, ready_to_serve = Role.LEADER, True
+    raft, space = SimpleNamespace(leader="n1"), SimpleNamespace(files_lost="")
+
+    def __init__(self, life, name, disk, clock_ahead_ms):
+        self._life, self._scheduler, self._settings = life, life.scheduler, life.settings
+        self.process = Process(name, clock_ahead_ms=clock_ahead_ms)
+        self.disk = disk
+        self.events, self.logged = self, []
+        self.uploader = self.failure = self._clock_base_ms = None
+        self.halted = self.has_started = self.has_closed = False
+        self.last_write = 0
+        self._scheduler.spawn(self._start, self.process)
+
+    @property
+    def serves(self):
+        return self.has_started and self.process.is_alive and not self.halted
+
+    def kill(self):
+        self.process.is_alive = False
+
+    # Starting and closing, in the order of `Server`.
+
+    def _start(self):
+        try:
+            self.disk = self.disk or self._restore()
+        except BackupError as error:
+            self._life.trace(f"cannot start: {error}")
+            self.failure = error
+            self.kill()
+            return
+        disk, settings = self.disk, self._settings
+        self.machine = KvMachine(disk.store)
+        self.term = self.machine.applied_term + 1
+        disk.history_start = disk.history_start or self._present()
+        exports = Exports(self, disk, disk.identity, self._wall_ms, lambda *timer: None)
+        schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, self, self._wall_ms)
+        schedule.upkeep = LogUpkeep(settings, self, schedule, disk.ancestors, exports.describe_present)
+        interval_ms = settings.tuning.backup_log_ms
+        self.uploader = LogUploader(interval_ms, self, self, schedule, schedule.upkeep, lambda node: None)
+        self.uploader.start()
+        if self.applied_index:
+            self._apply(EntryKind.NOOP, b"")
+        else:
+            self._apply(EntryKind.CONFIGURATION, disk.configuration)
+            self._execute("DEL nothing")  # the first batch stores the founding id
+        schedule.start()
+        self.has_started = True
+
+    def _restore(self):
+        disk, root, checker = Disk(self._scheduler.rng), self._life.store.connect(), self._life.checker
+        safe, tuning = checker.safe_writes(), self._settings.tuning
+        if (replay := find_newest(root, None, "raftkv", self._life.trace)) is not None:
+            replay.load(disk.store)
+            header = self._begin_state(replay, disk)
+            publish(root, None, header, disk.store, no_progress)
+            checker.verified(header.source)
+            with suppress(BackupError):
+                prune_after_restore(replay, header, tuning.backup_keep, tuning.backup_every_ms)
+        checker.check_state(disk.store, safe)
+        return disk
+
+    def _begin_state(self, replay, disk):
+        position = begin_state(replay, disk.store, self._wall_ms() * 1000, disk.configuration)
+        disk.identity = replace(disk.identity, epoch=1, root=bytes.fromhex(replay.source.first_cluster_id))
+        source = describe_state(disk.identity, disk.store, self._wall_ms(), disk.store.estimated_rows())
+        header = header_of(replay.ancestors, replace(source, clock_ms=position.clock_ms))
+        self._life.checker.states.add(source.digest)
+        disk.ancestors = header.ancestors
+        return header
+
+    def close(self):
+        self._scheduler.spawn(self._close, self.process)
+
+    def _close(self):
+        with suppress(StopIteration):
+            self.uploader.finish().send(None)
+        self.halted = self.has_closed = True
+        self.uploader.join()
+        self.schedule.stop()
+        self.kill()
+
+    # The program.
+
+    def write(self, name):
+        """Add `name` to a set, and return a new fencing token."""
+        [lease] = self._execute("RAFTKV.LEASE.GRANT 60000")
+        _, [token, _], _ = self._execute(
+            f"SADD writes {name}", f"RAFTKV.LOCK.ACQUIRE lock {lease}", f"RAFTKV.LEASE.REVOKE {lease}"
+        )
+        self.disk.writes[self.applied_index] = name
+        return token
+
+    def _execute(self, *requests):
+        """The stamp follows `kv.log_clock`: the wall clock counts only the downtime, and its steps move the offset."""
+        machine, monotonic_ms = self.machine, int(self._scheduler.now_s * 1000)
+        if self._clock_base_ms is None:
+            self._clock_base_ms = max(self._wall_ms() - machine.offsets.cluster_ms, machine.clock_ms) - monotonic_ms
+        stamp_ms, session = self._clock_base_ms + monotonic_ms, b"a node's session"
+        last = machine.session_last(session) or 0
+        groups, offsets = [group(session, last + 1, requests, last)], WallOffsets(self._wall_ms() - stamp_ms)
+        batch = Batch(FORMAT_VERSION, MACHINE_VERSION, stamp_ms, groups, offsets=offsets)
+        self.last_write = self.applied_index + 1
+        return self._apply(EntryKind.BATCH, encode_batch(batch)).session_batches[0].replies
+
+    def _apply(self, kind, payload):
+        machine, index = self.machine, self.applied_index + 1
+        if kind is EntryKind.BATCH:
+            applied = machine.apply(index, self.term, payload)
+        else:
+            applied = machine.apply_empty(index, self.term, payload or None)
+        self.disk.records.append(Record(index, self.term, kind, payload, machine.clock_ms, machine.digest))
+        self._life.checker.states.add(machine.digest.hex())
+        self.on_applied(Entry(index, self.term, kind, payload))
+        return applied
+
+    def purge_history(self):
+        self.disk.history_start, self.disk.records, self.disk.has_gap = self._present(), [], True
+
+    def _present(self):
+        return Point(self.applied_index, self.machine.clock_ms, self.machine.digest)
+
+    # What the backup's code calls.
+
+    @property
+    def applied_index(self):
+        return self.machine.applied_index
+
+    def _wall_ms(self):
+        return self._scheduler.wall_ms(self.process)
+
+    def is_live(self, machine):
+        return True
+
+    def flush(self):
+        """The records are always up to date."""
+
+    def spans(self, index):
+        return [Span(self.disk.history_start, [*self.disk.records])]
+
+    def call_from_thread(self, callback, *arguments):
+        self._scheduler.sleep(0)
+        if not self.halted:
+            callback(*arguments)
+        self._scheduler.sleep(0)
+
+    def info(self, event, exc_info=None, **fields):
+        if exc_info is not None and not isinstance(exc_info, RaftkvError):
+            raise exc_info
+        self._life.trace(f"{event} {fields}")
+        self.logged.append(event)
+        if event == "backup_created":
+            self._life.checker.verified_backups.add(fields["location"].rpartition("/")[2])
+
+    warning = error = info
