@@ -4,4 +4,5 @@
 
     options   the options that all `raftkv backup` commands share
     export    `backup export`
+    wait      `backup wait`
 """

@@ -99,3 +99,13 @@ def database(data: bytes) -> int:
     if not 0 <= number < DATABASES:
         fail(NO_DATABASE)
     return number
+
+
+def timeout_in_ms(arg: bytes) -> int:
+    """Parse a timeout in milliseconds, with the errors of WAIT."""
+    timeout_ms = parse_integer(arg)
+    if timeout_ms is None:
+        fail("timeout is not an integer or out of range")
+    if timeout_ms < 0:
+        fail("timeout is negative")
+    return timeout_ms

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.long
 
 def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
     backups = tmp_path / "backups"
-    cluster = make_sharded(extra=("--backup-to", str(backups), "--backup-log-ms", "50"))
+    cluster = make_sharded(extra=("--backup-to", str(backups), "--backup-log-ms", "1h"))
     run(cluster.url, "set", "a", "early")
     before_split = re.search(r"\S+ [0-9:.]{12}\S+", run(cluster.url, "history", "--key", "a"))[0]
     child = cluster.split()
@@ -22,8 +22,8 @@ def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
     for key in "abcd":
         run(cluster.url, "set", key, key)
     before = exported(cluster.url)
+    run(cluster.url, "backup", "wait")
     for name in "n1", "n2":
-        cluster.wait("the upload", lambda name=name: not cluster.status(name).report.backup_log.lag_ms)
         cluster.kill(name)
 
     assert exported_backup(backups) == exported_backup(backups, "--at", "now") == {key: key for key in "abcd"}

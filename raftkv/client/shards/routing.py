@@ -296,7 +296,7 @@ class Route:
 
     # All groups.
 
-    def _visit(self, group: str, command: AnyCommand, end_s: float) -> _Step:
+    def visit(self, group: str, command: AnyCommand, end_s: float) -> _Step:
         """Run `command` at `group`, and learn the map as it was afterwards."""
         [reply] = yield from self._send(group, [command], end_s - self._core.clock(), with_map=True)
         return reply
@@ -306,7 +306,7 @@ class Route:
         while True:
             ranges, replies = self._map.ranges, []
             for group in self._core.rng.sample([*ranges], len(ranges)):
-                reply = yield from self._visit(group, command, end_s)
+                reply = yield from self.visit(group, command, end_s)
                 if isinstance(reply, RaftkvError):
                     return reply
                 if reply is _NOT_SENT or ranges_in(status_in(self.last[1].map_reply)).get(group) != ranges[group]:
@@ -333,7 +333,7 @@ class Route:
         group, reply = "", _NOT_SENT
         while reply is _NOT_SENT or group != self._map.owner(first):
             group = self._map.owner(first)
-            reply = yield from self._visit(group, command, end_s)
+            reply = yield from self.visit(group, command, end_s)
         match reply:
             case [bytes(place), list(keys)] if place.isdigit():
                 first = first if int(place) else self._map.ranges[group].stop % SLOTS
@@ -349,7 +349,7 @@ class Route:
                 return status if isinstance(status, ReplyError) else Unavailable(reason)
         replies: dict[str, Any] = {}
         while group := next((one for one in self._map.ranges if one not in replies), None):
-            reply = yield from self._visit(group, command, end_s)
+            reply = yield from self.visit(group, command, end_s)
             if isinstance(reply, RaftkvError) and not (
                 isinstance(reply, UnderReplicated) or fan_out.lacks_library(reply)
             ):

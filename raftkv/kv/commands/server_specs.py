@@ -317,6 +317,14 @@ SPECS: Final = (
     ),
     node_spec("raftkv.transfer", -1, "Transfer leadership to another node", "admin noscript", "server"),
     node_spec(
+        "raftkv.waitbackup",
+        2,
+        "Wait until the continuous backup has every acknowledged write",
+        "noscript no_multi",
+        "server",
+        categories="connection write",
+    ),
+    node_spec(
         "replicaof",
         3,
         "Make the node a replica of another",

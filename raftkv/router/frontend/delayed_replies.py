@@ -1,4 +1,4 @@
-"""Local commands whose reply is delayed: WAIT, DEBUG SLEEP, SCRIPT KILL, and INFO while the keys are being counted.
+"""Local commands whose reply is delayed: WAIT, RAFTKV.WAITBACKUP, DEBUG SLEEP, SCRIPT KILL, and INFO while it counts.
 
 Such a request stays at the head of its connection's backlog, and later requests wait. It is dispatched again when it
 may be answered. commands/dispatch.py computes the reply.
@@ -12,13 +12,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.kv.arguments import INT64_MAX, integer, parse_integer
+from raftkv.kv.arguments import INT64_MAX, integer, timeout_in_ms
 from raftkv.kv.command import ConnectionCommand
-from raftkv.kv.replies import CommandError, Failure, fail
+from raftkv.kv.replies import CommandError, Failure
 from raftkv.raft.types import Index
+from raftkv.router.backup.waits import WAIT_BACKUP, BackupWaits
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.blocked_clients import UNBLOCKED
 from raftkv.router.frontend.key_count import MAX_WAIT_MS, KeyCount
+from raftkv.router.frontend.stopping import STOPPING
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.scripts.feature import Scripts
 
@@ -50,9 +52,11 @@ class DelayedReplies:
     Args:
         replica: provides the match indexes.
         scripts: passes SCRIPT KILL to the leader.
+        backup_waits: does the work of RAFTKV.WAITBACKUP.
     """
 
-    def __init__(self, replica: ReplicaInterface, scripts: Scripts) -> None:
+    def __init__(self, replica: ReplicaInterface, scripts: Scripts, backup_waits: BackupWaits) -> None:
+        self._backup_waits = backup_waits
         self._scripts = scripts
         self._replica = replica
         self.held: dict[int, _Delay] = {}
@@ -107,6 +111,7 @@ class DelayedReplies:
             del self.held[connection.id]
         if held.failure is not None:
             self._scripts.cancel_kill(connection)
+            self._backup_waits.cancel(connection)
             raise CommandError(held.failure)
         return held.done
 
@@ -122,6 +127,10 @@ class DelayedReplies:
                 ):
                     return None
                 return _Delay(connection, connection.newest_write, nodes, now_ms + timeout_ms if timeout_ms else _NEVER)
+            if command.name == WAIT_BACKUP:
+                timeout_ms = timeout_in_ms(command.args[0])
+                if self._backup_waits.begin(connection, now_ms):
+                    return _Delay(connection, 0, _NEVER, now_ms + timeout_ms if timeout_ms else _NEVER)
             if command.name == "debug" and command.args[0].lower() == b"sleep":
                 pause_ms = sleep_argument(command.args[1:])
                 return _Delay(connection, 0, _NEVER, now_ms + pause_ms) if pause_ms else None
@@ -174,6 +183,7 @@ class DelayedReplies:
     def release(self) -> None:
         """End all delays, now and in future, because the node is stopping."""
         self._released = True
+        self._backup_waits.refusal = STOPPING
 
 
 def wait_arguments(args: Sequence[bytes]) -> tuple[int, int]:
@@ -182,13 +192,7 @@ def wait_arguments(args: Sequence[bytes]) -> tuple[int, int]:
     Raises:
         CommandError: an argument is invalid.
     """
-    nodes = integer(args[0])
-    timeout_ms = parse_integer(args[1])
-    if timeout_ms is None:
-        fail("timeout is not an integer or out of range")
-    if timeout_ms < 0:
-        fail("timeout is negative")
-    return nodes, timeout_ms
+    return integer(args[0]), timeout_in_ms(args[1])
 
 
 def sleep_argument(args: Sequence[bytes]) -> int:

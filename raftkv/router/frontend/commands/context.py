@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from msgspec import Struct, field
 
+from raftkv.router.backup.waits import BackupWaits
 from raftkv.router.connection import Connection
 from raftkv.router.frontend.commands.info import Counts
 from raftkv.router.frontend.commands.monitor import Monitors
@@ -53,4 +54,5 @@ class CommandContext(Struct, frozen=True, kw_only=True):
     users: Users
     sharding: Sharding
     tracking: Tracking
+    backup_waits: BackupWaits
     shards: ShardsInterface = field(default_factory=NoShards)
