@@ -49,6 +49,8 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/backup/known_hosts.py": "it reads OpenSSH's files",
     "raftkv/backup/location.py": "a backup is outside the data directory",
     "raftkv/backup/restore.py": "it moves a finished directory into place, before any node runs there",
+    "raftkv/backup/s3_files.py": "it collects a part of an upload in a BytesIO",
+    "raftkv/backup/s3_requests.py": "it sends an upload from a BytesIO",
     "raftkv/continuous/replay.py": "it verifies a backup in a temporary directory",
     "raftkv/continuous/worker.py": "it ends its own process",
     "raftkv/server/startup/empty_directory.py": "it deletes what an interrupted restore has left, before the node runs",
