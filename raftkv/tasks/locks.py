@@ -31,7 +31,7 @@ from raftkv.coordination.backend import RETRY_S, Backend
 from raftkv.coordination.grants import Custodian
 from raftkv.coordination.keeper import KeptLease
 from raftkv.errors import InvalidRequest, LockLost, RaftkvError, Refused, ReplyError, Uncertain
-from raftkv.objects.transactions.commit import ViewWrite
+from raftkv.objects.transactions.writes import ViewWrite
 from raftkv.tasks.control import Deadlock, Postponed
 from raftkv.tasks.handle import text
 from raftkv.tasks.job import Job

@@ -13,6 +13,7 @@ import pytest
 
 from raftkv import Unavailable, Uncertain, connect_async
 from raftkv.client import AsyncClient
+from raftkv.client.permits import Permits
 from raftkv.codec.resp import RequestLimits, RequestParser
 from tests.client.conftest import Redis
 
@@ -87,7 +88,7 @@ def test_closing_the_client_wakes_calls_waiting_for_a_connection() -> None:
             writer.write(b"+late\r\n")
 
         async with client_of(answer) as client:
-            client._pool._free = asyncio.Semaphore(1)
+            client._pool._free = Permits(1)
             first = asyncio.create_task(client.echo("first"))
             await asked.wait()
             others = [asyncio.create_task(client.echo("other")) for _ in range(3)]

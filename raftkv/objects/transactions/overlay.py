@@ -16,7 +16,7 @@ from raftkv.kv.size_limits import MAX_NAME_BYTES
 from raftkv.objects.transactions.queries import MAX_CALL_WORDS, Args
 from raftkv.objects.transactions.snapshot import Send, Snapshot
 
-_INT64: Final = range(-(1 << 63), 1 << 63)
+INT64: Final = range(-(1 << 63), 1 << 63)
 _INT64_CHARACTERS: Final = 20
 
 
@@ -29,7 +29,7 @@ def parse_int64(text: bytes) -> int:
     """Parse an integer as a node does, or raise its `ReplyError`."""
     if len(text) <= _INT64_CHARACTERS and text.removeprefix(b"-").isdigit():
         number = int(text)
-        if number in _INT64 and b"%d" % number == text:
+        if number in INT64 and b"%d" % number == text:
             return number
     raise ReplyError("ERR value is not an integer or out of range")
 
@@ -99,7 +99,7 @@ class CounterOverlay(Overlay):
                 return b"OK"
             case b"INCRBY", [amount]:
                 total = parse_int64(await self._value()) + int(amount)
-                if total not in _INT64:
+                if total not in INT64:
                     raise ReplyError("ERR increment or decrement would overflow")
                 self._write(name, amount)
                 self._written = b"%d" % total

@@ -8,6 +8,7 @@ import pytest
 
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet
 from tests.scale import scaled
+from tests.waiting import DEADLINE_SECONDS
 
 
 def hours(items, key):
@@ -95,10 +96,10 @@ OPERATIONS = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", OPERATIONS)
-def test_a_view_behaves_like_its_object(client, kind):
+def test_a_view_behaves_like_its_object(node, client, kind):
     rng, plain, shared = Random(1), kind(client, "plain"), kind(client, "shared")
     for _ in range(scaled(400)):
-        with client.transaction() as t:
+        with rng.choice([client, node.client.within(DEADLINE_SECONDS)]).transaction() as t:
             for _ in range(rng.choice([1, 2, 6, 14])):
                 operation = call("clear") if rng.random() < 0.02 else rng.choice(OPERATIONS[kind](rng))
                 assert outcome(operation, shared.using(t)) == outcome(operation, plain), operation

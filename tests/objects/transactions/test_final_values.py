@@ -1,0 +1,46 @@
+"""Only an item's final value is committed. `test_like_plain_objects.py` compares the outcome with random writes."""
+
+import pytest
+
+from raftkv import ReplicatedDict
+from raftkv.client.command import Command, Kind
+from raftkv.client.replies import as_is
+from raftkv.objects.transactions.writes import ViewWrite, final_writes
+
+
+@pytest.mark.parametrize(
+    ("queued", "sent"),
+    [
+        ("HSET d a 1, RPUSH l x, HSET d b 2", None),
+        ("HSET d a 1 b 2, RPUSH l x, HDEL d b, HSET d a 3", "RPUSH l x, HSET d a 3, HDEL d b"),
+        ("HSET d a 1, HPEXPIRE d 5 FIELDS 1 a, HSET d a 2", "HSET d a 2"),
+        (
+            "HSET d a 1, HPEXPIRE d 5 FIELDS 1 a, RAFTKV.HCAS d a 2 KEEPTTL IFEQ 1",
+            "HSET d a 2, HPEXPIRE d 5 FIELDS 1 a",
+        ),
+        ("RAFTKV.HCAS d a 2 KEEPTTL IFEQ 1, RAFTKV.HCAS d a 3 KEEPTTL IFEQ 2", "RAFTKV.HCAS d a 3 KEEPTTL IFEQ 1"),
+        ("SADD s a b, SREM s a", "SADD s b, SREM s a"),
+        ("INCRBY n 1, SET n 5, INCRBY n 2", "SET n 7"),
+        (f"INCRBY n {1 << 62}, INCRBY n {1 << 62}", None),
+        ("RPUSH l a, DEL l, RPUSH l b", "DEL l, RPUSH l b"),
+        ("LSET l 0 a, LPUSH l b, LSET l 0 c, LSET l 0 d", "LSET l 0 a, LPUSH l b, LSET l 0 d"),
+        ("SET n 1, COPY n old, SET n 2", None),
+    ],
+)
+def test_overwritten_values_are_left_out(queued, sent):
+    requests = [tuple(text.encode().split()) for text in queued.split(", ")]
+    commands = [(Command if args[0] == b"COPY" else ViewWrite)(args, Kind.WRITE, as_is) for args in requests]
+    assert ", ".join(b" ".join(command.args).decode() for command in final_writes(commands)) == (sent or queued)
+
+
+@pytest.mark.long
+def test_overwritten_values_reach_neither_the_limits_nor_a_watcher(client):
+    items = ReplicatedDict(client, "items")
+    cursor = client.execute("RAFTKV.HTRACK", "items")
+    with client.transaction() as t:
+        view = items.using(t)
+        for _ in range(20):
+            view["kept"] = view["temporary"] = "x" * (1 << 20)
+        view["kept"] = 1
+        del view["temporary"]
+    assert client.execute("RAFTKV.HWATCH", "items", cursor, 1)[1] == [[b"kept", b"1"]]

@@ -1,0 +1,121 @@
+"""Many transactions of one process share few connections, and queue for an item that they compete for."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import raftkv
+from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedQueue, aio
+from raftkv.client.item_queues import _all_queues
+from tests.waiting import DEADLINE_SECONDS
+
+pytestmark = pytest.mark.long
+
+
+def in_threads(count, call):
+    with ThreadPoolExecutor(count) as pool:
+        return [*pool.map(call, range(count))]
+
+
+def connections_so_far(client):
+    return int(client.execute("INFO", "stats").split(b"total_connections_received:")[1].split()[0])
+
+
+def test_open_transactions_leave_the_connections_to_other_calls(node, client):
+    before, all_are_open = connections_so_far(client), threading.Barrier(40, timeout=DEADLINE_SECONDS)
+    with raftkv.connect(node.url, max_connections=2, timeout=DEADLINE_SECONDS) as shared:
+        carts = ReplicatedDict(shared, "carts")
+
+        def buy(t, user):
+            total = carts.using(t).get(user, 0)
+            all_are_open.wait()
+            carts.using(t)[user] = total + shared.incr("price")
+
+        in_threads(40, lambda user: shared.transact(lambda t: buy(t, user), "unchanged"))
+        assert sorted(carts.values()) == [*range(1, 41)]
+    assert connections_so_far(client) - before <= 2
+
+
+def test_200_asyncio_transactions_with_a_plain_call_all_commit(node, client):
+    async def main():
+        async with raftkv.connect_async(node.url, timeout=DEADLINE_SECONDS) as shared:
+            carts, all_are_open = aio.ReplicatedDict(shared, "carts"), asyncio.Barrier(200)
+
+            async def buy(t, user):
+                total = await carts.using(t).get(user, 0)
+                await all_are_open.wait()
+                await carts.using(t).set(user, total + await shared.incr("price"))
+
+            await asyncio.gather(*[shared.transact(lambda t, user=user: buy(t, user)) for user in range(200)])
+            assert sorted(await carts.values()) == [*range(1, 201)]
+
+    before = connections_so_far(client)
+    asyncio.run(main())
+    assert connections_so_far(client) - before <= 16
+
+
+def test_an_open_transaction_commits_after_its_client_was_closed(node, client):
+    with client.transaction() as t:
+        ReplicatedCounter(client, "n").using(t).add()
+        client.close()
+    assert node.client.get("n") == b"1"
+    with pytest.raises(raftkv.Unavailable), client.transaction():
+        pass
+
+
+def from_a_counter(client, t):
+    return ReplicatedCounter(client, "n").using(t).add()
+
+
+def from_a_queue(client, t):
+    return ReplicatedQueue(client, "numbers").using(t).get()
+
+
+def from_a_watched_key(client, t):
+    t.set("n", number := int(t.now.get("n") or 0) + 1)
+    return number
+
+
+@pytest.mark.parametrize(("draw", "watch"), [(from_a_counter, ()), (from_a_queue, ()), (from_a_watched_key, ("n",))])
+def test_threads_on_one_item_need_at_most_two_runs_on_average(client, draw, watch):
+    orders, runs = ReplicatedDict(client, "orders"), []
+    client.rpush("numbers", *range(1, 49))
+
+    def order(t):
+        runs.append(t)
+        orders.using(t).setdefault(draw(client, t), "new")
+
+    in_threads(16, lambda _: [client.transact(order, *watch) for _ in range(3)])
+    assert sorted(orders) == [*range(1, 49)]
+    assert len(runs) <= 2 * 48
+    assert not _all_queues()
+
+
+def test_asyncio_tasks_on_one_item_need_at_most_two_runs_on_average(node, client):
+    runs = []
+
+    async def draw(t):
+        runs.append(t)
+        return await aio.ReplicatedCounter(node, "n").using(t).add()
+
+    async def main():
+        return await asyncio.gather(*[node.async_client.transact(draw, timeout=DEADLINE_SECONDS) for _ in range(50)])
+
+    assert sorted(asyncio.run(main())) == [*range(1, 51)]
+    assert len(runs) <= 2 * 50
+
+
+def test_reruns_that_only_read_a_shared_item_stay_concurrent(client):
+    items = ReplicatedDict(client, "items")
+    items.update(dict.fromkeys(range(4), 0), rate=1)
+    together = threading.Barrier(4, lambda: items.set("rate", 2), DEADLINE_SECONDS)
+
+    def quote(t, customer):
+        view = items.using(t)
+        view[customer] += view["rate"] * len(view)
+        together.wait()
+
+    in_threads(4, lambda customer: client.transact(lambda t: quote(t, customer), timeout=4 * DEADLINE_SECONDS))
+    assert [items[customer] for customer in range(4)] == [10] * 4
