@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,7 @@ from raftkv.net.loopback import HOST
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import Servers
+from raftkv_bench.workloads.large_dict import DiskcacheFacts
 from raftkv_bench.workloads.shared_dict import per_second
 
 COSTS: Final = "Transactions: costs"
@@ -25,8 +27,17 @@ SIZES: Final = (1_000, 10_000)
 
 _THREADS: Final = 8
 _RATE: Final = f"transfers, {_THREADS} threads"
+_CONTENDERS: Final = 16
+_CONTENDED: Final = f"orders on one counter, {_CONTENDERS} threads"
 _CALLS_PER_SAMPLE: Final = 20
 _TIMEOUT_S: Final = 30.0
+
+
+class SyncedDiskcacheFacts(DiskcacheFacts):
+    """Describes diskcache with durable commits."""
+
+    name = "diskcache, fsync"
+    settings = "an Index in one SQLite file, with sqlite_synchronous=FULL: not replicated, and each commit is fsynced"
 
 
 class _Bank:
@@ -75,7 +86,7 @@ def costs(servers: Servers, recorder: Recorder, *, samples: int) -> None:
 
         for size in SIZES:
             bank = _Bank(client, size)
-            bank.transfer()  # starts the Lua process
+            bank.transfer()  # warms up
             calls = {"modify": bank.modify, ONE_ITEM: bank.deposit, TRANSFER: bank.transfer}
             # They alternate, so that a change in the machine's speed affects them all.
             rounds = [{name: sample(call) for name, call in calls.items()} for _ in range(samples)]
@@ -99,16 +110,31 @@ def _next_index(client: Client[bytes]) -> int:
 
 
 def transfers(servers: Servers, recorder: Recorder, *, seconds: float) -> None:
-    """Measure transfers between random accounts."""
+    """Measure transfers between random accounts, and orders that all compete for one counter."""
     with raftkv.connect(f"raftkv://{HOST}:{servers.wait_for_leader().client_port}", timeout=_TIMEOUT_S) as client:
         bank = _Bank(client, SIZES[0])
         bank.transfer()
         recorder.figure(_RATE, per_second([bank.transfer] * _THREADS, seconds), "/s")
         if not -sum(bank.checking.values()) == sum(bank.savings.values()) == len(bank.ledger):
             raise BenchmarkFailed("the balances do not match the ledger")
+        _orders(client, recorder, seconds)
 
 
-def diskcache_transfers(directory: Path, recorder: Recorder, *, seconds: float) -> None:
+def _orders(client: Client[bytes], recorder: Recorder, seconds: float) -> None:
+    numbers, orders = raftkv.ReplicatedCounter(client, "numbers"), raftkv.ReplicatedDict(client, "orders")
+    runs = count()
+
+    def order(t: Transaction[bytes]) -> None:
+        next(runs)
+        orders.using(t)[numbers.using(t).add()] = "new"
+
+    recorder.figure(_CONTENDED, per_second([lambda: client.transact(order)] * _CONTENDERS, seconds), "/s")
+    if len(orders) != numbers.get():
+        raise BenchmarkFailed("the orders do not match their counter")
+    recorder.figure(f"{_CONTENDED}: runs per commit", next(runs) / len(orders), "runs")
+
+
+def diskcache_transfers(directory: Path, recorder: Recorder, *, seconds: float, fsync: bool = False) -> None:
     """Like `transfers`. A transaction of diskcache covers one file, so one `Index` holds the accounts and the ledger."""
     from diskcache import Index
 
@@ -119,6 +145,14 @@ def diskcache_transfers(directory: Path, recorder: Recorder, *, seconds: float) 
             index[f"savings:{target}"] += 1
             index.push([source, target, 1])
 
+    def order() -> None:
+        with index.transact():
+            number = index["numbers"] = index.get("numbers", 0) + 1
+            index[f"order:{number}"] = "new"
+
     index = Index(str(directory), {f"{name}:{n}": 0 for name in ("checking", "savings") for n in range(SIZES[0])})
     with index.cache:
+        if fsync:
+            index.cache.reset("sqlite_synchronous", 2)  # FULL; each thread's connection reads it from the file
         recorder.figure(_RATE, per_second([transfer] * _THREADS, seconds), "/s")
+        recorder.figure(_CONTENDED, per_second([order] * _CONTENDERS, seconds), "/s")
