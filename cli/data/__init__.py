@@ -8,4 +8,5 @@
     output_file   checks and opens the destination of an export
     summary       prints the result of an import
     display       shows records as text
+    dict_keys     shows the keys of a dict that are not strings
 """

@@ -13,6 +13,7 @@ from raftkv.admin.sharding.groups import FoundGroup
 from raftkv.history.moments import shown
 from raftkv.history.protocol import Gap, Item, Place, Write
 from raftkv.history.selection import FILE_MARKERS, file_name
+from raftkv_cli.data.dict_keys import typed_key
 from raftkv_cli.history.report import as_text
 from raftkv_cli.output import print_json, print_line
 
@@ -65,4 +66,21 @@ class WriteTable:
             if not self._width or len(line) <= self._width or len(keys) <= 1:
                 break
             keys.pop()
-        yield f"{line} {msgspec.json.encode(as_text(write.arguments)).decode()}" if write.arguments else line
+        yield f"{line} {_shown_arguments(write.command, write.arguments)}" if write.arguments else line
+
+
+def _shown_arguments(command: str, arguments: dict[str, object]) -> str:
+    """Return `arguments` as JSON, except for the keys of a dict that are not strings."""
+    texts = as_text(arguments)
+    field, fields = arguments.get("field"), arguments.get("fields")
+    if isinstance(field, bytes):
+        texts["field"] = _shown_field(field)
+    if isinstance(fields, list | tuple) and command.startswith("H"):
+        step = 2 if command in ("HSET", "HMSET", "HSETEX") else 1  # values lie between the fields
+        texts["fields"][::step] = map(_shown_field, fields[::step])
+    return msgspec.json.encode(texts).decode()
+
+
+def _shown_field(field: bytes) -> object:
+    key = typed_key(field)
+    return as_text(field) if key is None else msgspec.Raw(key.encode())

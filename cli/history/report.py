@@ -16,6 +16,7 @@ from raftkv.admin.rewind.fetch import Spool
 from raftkv.admin.rewind.outcomes import FINAL_REASONS, NO_ELEMENTS, SHOWN, Outcomes
 from raftkv.history.moments import shown
 from raftkv.history.protocol import (
+    MAX_LEFT_NAMES,
     REMOVED,
     REPLACE_ADVICE,
     REPLACE_FILE_ADVICE,
@@ -23,6 +24,7 @@ from raftkv.history.protocol import (
     KeyChange,
     Place,
 )
+from raftkv_cli.data.dict_keys import typed_key
 from raftkv_cli.output import json_text, print_line
 
 _EXAMPLES: Final = 3
@@ -63,6 +65,8 @@ class Report(Outcomes):
         if self._as_json:
             fields = {"action": action, "db": change.database, "type": change.kind, "key": as_text(change.key)}
             more = {} if elements == NO_ELEMENTS else {"elements": asdict(elements)}
+            if change.left_names:
+                more["left_elements"] = as_text(change.left_names)
             self._json.write(json_text(fields | {"reason": reason} | more, one_line=True) + "\n")
             return
         sort = _sort_of(action, reason)
@@ -78,7 +82,7 @@ class Report(Outcomes):
     def print(self, undone: Place | None) -> None:
         """Print the report. `undone` is the position of --undo."""
         if self._as_json:
-            self._print_json()
+            self._print_json(undone)
             return
         title = "undoing the write at" if undone else "the state at"
         for found in self.moments:
@@ -88,7 +92,11 @@ class Report(Outcomes):
             for line in lines:
                 print_line(line)
 
-    def _print_json(self) -> None:
+    @property
+    def _is_partial(self) -> bool:
+        return self.has_changes and (not self.is_complete or self._kept_removals)
+
+    def _print_json(self, undone: Place | None) -> None:
         moments = {
             found.group: {"position": str(found.place), "time": shown(found.time_ms), "present": str(found.present)}
             for found in self.moments
@@ -97,6 +105,8 @@ class Report(Outcomes):
         if self.found.group:
             moment["groups"] = moments
         totals = {"applied": self.applied, "counts": dict(self._counts), "elements": dict(self._elements)}
+        if undone:
+            totals["undone_in_part"] = self._is_partial
         head, _, tail = json_text(moment | totals | {"changes": []}).rpartition("]")
         click.echo(head, nl=False)
         self._json.seek(0)
@@ -117,6 +127,9 @@ class Report(Outcomes):
             yield "elements: " + ", ".join(f"{count:,} {name}" for name, count in elements.items())
         if counts["keep"]:
             yield f"keys that were created later and stay: {counts['keep']:,}; --delete-new deletes them"
+        if undone and self._is_partial:
+            verb = "is" if self.applied else "would be"
+            yield f"the write or transaction {verb} undone only in part; repair the rest by hand"
         if undone and self._kept_removals:
             yield f"what was removed again stays removed; --before {undone} brings it back"
 
@@ -130,6 +143,12 @@ def _sort_of(action: str, reason: str) -> str:
     return "create" if action == "create" else "replace"
 
 
+def _left_names(change: KeyChange) -> str:
+    names = [typed_key(name) or repr(as_text(name)) for name in change.left_names]
+    heading = f"the first {MAX_LEFT_NAMES} left" if len(names) == MAX_LEFT_NAMES else "left"
+    return f"{heading}: {', '.join(names)}" if names else ""
+
+
 def _row(action: str, change: KeyChange, elements: Elements, reason: str) -> list[str]:
     """Return the line of a key. Its notes follow on the same line if they fit, and otherwise below."""
     counts = [f"{count:,} {name}" for name, count in asdict(elements).items() if count]
@@ -139,7 +158,7 @@ def _row(action: str, change: KeyChange, elements: Elements, reason: str) -> lis
         counts.append("consumer groups go back")
     verb = "merge" if action == "replace" and (change.in_place or elements.kept) else action
     line = f"{verb:<7}  db{change.database:<2}  {change.kind:<6}  {as_text(change.key)}"
-    notes = [note for note in (", ".join(counts), reason) if note]
+    notes = [note for note in (", ".join(counts), _left_names(change), reason) if note]
     if notes and len(line) + 2 + len(notes[0]) <= _WIDTH:
         line += f": {notes.pop(0)}"
     wrapped = (part for note in notes for part in textwrap.wrap(note, _WIDTH - len(_INDENT), break_on_hyphens=False))

@@ -266,12 +266,15 @@ class _KeyPlan:
 
     def _edited(self) -> Iterable[Item]:
         counts, delete_new = Elements(), self._request.delete_new
-        batches = _batches(elements.edits(self._versions, delete_new, counts), Edit.size, self._step_bytes)
+        left_names: list[bytes] = []
+        batches = _batches(elements.edits(self._versions, delete_new, counts, left_names), Edit.size, self._step_bytes)
         first, is_last = next(batches)
-        if not first:
-            return self._only_ttl(counts)
         for _ in batches:  # the counts precede the steps
             pass
+        self._change = replace(self._change, left_names=tuple(left_names))
+        self._skip = replace(self._skip, left_names=tuple(left_names))
+        if not first:
+            return self._only_ttl(counts)
         again = _batches(elements.edits(self._versions, delete_new, Elements()), Edit.size, self._step_bytes)
         steps = [Edits(first, last=True)] if is_last else (Edits(*batch) for batch in again)
         return self._with_steps(replace(self._change, elements=counts, in_place=True), steps)

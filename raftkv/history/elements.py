@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftkv.history.protocol import Edit, Element, Elements
+from raftkv.history.protocol import MAX_LEFT_NAMES, Edit, Element, Elements
 from raftkv.history.values import Version, Versions
 
 
-def edits(versions: Versions, delete_new: bool, counts: Elements) -> Iterator[Edit]:
-    """Yield the edits, and add them to `counts`. Deletions come last, so that the key and its TTL outlive them."""
+def edits(
+    versions: Versions, delete_new: bool, counts: Elements, left_names: list[bytes] | None = None
+) -> Iterator[Edit]:
+    """Yield the edits, and add them to `counts`. Deletions come last, so that the key and its TTL outlive them.
+
+    `left_names` gets the first elements that cannot go back.
+    """
     old, new, undo, after, written = versions
     for name, wanted, source in _differences(old, after if undo else new):
         found = _element(new, name) if undo else source
@@ -22,6 +27,8 @@ def edits(versions: Versions, delete_new: bool, counts: Elements) -> Iterator[Ed
             counts.kept += 1
         elif undo and (found != source or is_stored):
             counts.left += 1
+            if left_names is not None and len(left_names) < MAX_LEFT_NAMES:
+                left_names.append(name)
         elif wanted is None and not (undo or delete_new):
             counts.kept += 1
         else:

@@ -253,7 +253,9 @@ def check_elements_written_meanwhile(node, patch):
 
     patch.setattr(rewind.Merger, "_script", write_first)
     before_each_request(patch, lambda number: execute(node.client, "HSET h d 2; ZADD z 1 busy; ZREM z busy"))
-    assert rewound(node, "--undo", position, "--yes", exit_code=4)["elements"]["left"] == 3
+    report = rewound(node, "--undo", position, "--yes", exit_code=4)
+    assert report["elements"]["left"] == 3
+    assert {one["key"]: sorted(one["left_elements"]) for one in report["changes"]} == {"h": ["b", "d"], "z": ["b"]}
     assert (content(node.client, "h"), content(node.client, "z")) == (f"a=1 b=2 c=1@{FAR} d=2", "a=0.1 b=2 c=3")
 
 

@@ -37,7 +37,17 @@ from raftkv.admin.sharding.keys import name_beside, revisions_of
 from raftkv.client import Client
 from raftkv.client.command import AnyCommand
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
-from raftkv.history.protocol import STAGING_PREFIX, Edits, KeyChange, Push, Step, StreamEnd, Strings, Words
+from raftkv.history.protocol import (
+    MAX_LEFT_NAMES,
+    STAGING_PREFIX,
+    Edits,
+    KeyChange,
+    Push,
+    Step,
+    StreamEnd,
+    Strings,
+    Words,
+)
 
 _BATCH_KEYS = 250
 _BATCH_STRINGS: Final = 2
@@ -252,6 +262,8 @@ class KeyWriter:
                 for edit in left:
                     counts.count(edit, -1)
                 counts.left += len(left)
+                names = (*change.left_names, *(edit.name for edit in left))
+                change = replace(change, left_names=names[:MAX_LEFT_NAMES])
                 merger.set_expiry()
                 if not (left or step.last):
                     self._outcomes.finish(step_number)
