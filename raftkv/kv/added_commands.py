@@ -27,6 +27,7 @@ _ADDED: Final = {
         raftkv.task.postpone raftkv.task.serve raftkv.task.take""",
     4: "raftkv.task.backlog",
     7: "fcall fcall_ro function|dump function|restore hgetdel hgetex hsetex msetex",
+    8: "raftkv.expect",
 }
 
 ADDED_IN: Final = {name: version for version, names in _ADDED.items() for name in names.split()}

@@ -93,5 +93,6 @@ REQUEST_RULES: Final[dict[int, RequestRules]] = {
     5: Version6Requests(),
     6: Version6Requests(),
     7: RequestRules(),
+    8: RequestRules(),
 }
 """The rules of each machine version."""

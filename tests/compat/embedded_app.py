@@ -16,6 +16,7 @@ import redis
 import raftkv
 from tests.compat.functions import LIBRARY
 from tests.compat.nodes import DEADLINE_S, wait_until
+from tests.compat.release import MACHINE_VERSIONS
 
 _PADDING = bytes(60_000)
 """Makes the machine save a snapshot about every 20 calls."""
@@ -48,6 +49,7 @@ def main(data_dir, name, address, members):
     ended = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.read(), ended.set()), daemon=True).start()
     settings = {"cluster": json.loads(members), "compact_entries": 100, "request_timeout_ms": DEADLINE_S * 1000}
+    settings["max_machine_version"] = max(MACHINE_VERSIONS.values())
     with (
         raftkv.Node(data_dir, name=name, client=address, **settings) as node,
         Tally.replicated(node, "tally") as tally,

@@ -8,7 +8,7 @@ import pytest
 from raftkv import ReplicatedDict
 from tests.history.commands import run, writes
 from tests.objects.conftest import node_at
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
@@ -51,6 +51,18 @@ def test_an_undo_of_half_a_transfer_names_the_other_half(node, name):
         assert "left: 7\n" in output
         assert "undone only in part" in output
     assert (source["alice"], target[7]) == (100, 29)
+
+
+def test_a_restore_replays_a_commit_and_not_its_conflict(tmp_path):
+    (tmp_path / "backups").mkdir()
+    settings = {"backup_to": tmp_path / "backups", "backup_log_ms": 50, "restore_if_empty": True}
+    with node_at(tmp_path / "lost", **settings) as node:
+        accounts = ReplicatedDict(node, "accounts")
+        accounts["alice"] = 0
+        wait_until("the full backup", lambda: any(tmp_path.glob("backups/*/manifest.json")))
+        transfer(node, accounts, accounts)
+    with node_at(tmp_path / "restored", **settings) as node:
+        assert ReplicatedDict(node, "accounts").copy(consistent=True) == {"alice": 70, 7: 30}
 
 
 def test_keys_that_are_not_strings_are_shown_as_in_python(node):

@@ -26,8 +26,8 @@ from raftkv.kv.replies import CommandError, Failure
 _ALWAYS_ALLOWED: Final = frozenset(map(bytes.decode, names_with(Trait.ALWAYS_ALLOWED)))
 _PREFIX_PATTERN: Final = re.compile(rb"((?:[^*?\[\\]|\\.)*)\*+", re.DOTALL)
 _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
-_MAX_DEPTH: Final = 2
-"""RAFTKV.ONCE may wrap a transaction. Deeper nesting does not parse."""
+_MAX_DEPTH: Final = 3
+"""RAFTKV.ONCE may wrap a transaction, in which RAFTKV.EXPECT wraps a read. Deeper nesting does not parse."""
 _RELEVANCE: Final = {"command": 0, "key": 1, "channel": 2, "sort": 3}
 _IN_SCRIPT: Final = {
     "command": "can't run this command or subcommand",

@@ -44,6 +44,10 @@ class ReadIn(Read, Generic[InnerRead], frozen=True, array_like=True, gc=False, t
     def slow(self) -> bool:  # type: ignore[override]
         return self.command.slow
 
+    @property
+    def guard(self) -> bool:  # type: ignore[override]
+        return self.command.guard
+
     def read(self, keys: Keyspace) -> Reply:
         with keys.selected(self.database):
             return self.command.read(keys)

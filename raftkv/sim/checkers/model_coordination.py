@@ -7,7 +7,8 @@ those when they learn them, which is before they can use them.
 - A lease expires once leaders have served for its TTL since its last renewal. That is never earlier in real time than
   one TTL after an acknowledged renewal was sent.
 - The holders of a lock are its oldest requests, and tokens grow in the order of the requests.
-- A guarded write takes effect only while its token holds the lock.
+- A guarded write takes effect only while its token holds the lock, or its read has the expected reply.
+- A changed read gives a task back, without an error.
 - An attempt commits only while its lease lives, with all its writes or none, and a task commits once.
 - No more limited tasks run than their limit, which is the same for all of them.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
@@ -21,7 +22,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftkv.kv.command import Read, Write
+from raftkv.kv.commands.expect import Expect
 from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash
+from raftkv.kv.commands.hashes import GetField
 from raftkv.kv.commands.leases import GrantLease, RenewLeases, RevokeLease
 from raftkv.kv.commands.local_wait import LocalWait
 from raftkv.kv.commands.locks import AcquireLock, CheckLock, ReleaseLock
@@ -33,6 +36,7 @@ from raftkv.kv.commands.task_completion import CompleteTask
 from raftkv.kv.commands.task_profiles import BlockingTake, ServeTasks
 from raftkv.kv.commands.tasks import BlockingClaim, EnqueueTask, FailTask, FailTaskWithDelay, HeldTasks, PostponeTask
 from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.fingerprint import READ_CONFLICT, fingerprint
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.sim.trace import Violation
 
@@ -226,6 +230,8 @@ class CoordinationModel:
                 return _Expected("watches", self._track())
             case CompareAndSetField():
                 return _Expected("compare and set", self._compare_and_set(command))
+            case Transaction() if Expect in map(type, command.members()):
+                return self._expecting(command.members(), others)
             case Transaction():
                 return self._guarded(command.members(), others)
         raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
@@ -315,6 +321,18 @@ class CoordinationModel:
             return _Expected("stale token", "LOCKLOST")
         return _Expected("stale token", [OK if isinstance(member, CheckLock) else others(member) for member in members])
 
+    def _expecting(self, members: Sequence[Read | Write], others: Apply) -> _Expected:
+        if any(map(self._is_conflict, members)):
+            self._hits["changed-read"] += 1
+            return _Expected("changed read", READ_CONFLICT)
+        return _Expected("changed read", [OK if isinstance(member, Expect) else others(member) for member in members])
+
+    def _is_conflict(self, member: Read | Write) -> bool:
+        if not isinstance(member, Expect):
+            return False
+        reply = self.fields.get(member.command.field) if isinstance(member.command, GetField) else self.fields
+        return fingerprint(reply) != member.expected
+
     def _end_attempt(
         self, command: CompleteTask | FailTask | FailTaskWithDelay | PostponeTask, others: Apply
     ) -> _Expected:
@@ -333,7 +351,10 @@ class CoordinationModel:
             return _Expected("stale fence", OK)
         if not isinstance(command, CompleteTask):
             return _Expected("stale fence", False)
-        members = command.members()
+        if any(map(self._is_conflict, command.members())):
+            self._hits["task-rerun"] += 1
+            return _Expected("task runs again", [b"queued", None])
+        members = [member for member in command.members() if not isinstance(member, Expect)]
         if any(isinstance(member, RegistryPut) and member.lease not in self.leases for member in members):
             self._hits["task-atomic"] += 1
             return _Expected("task is atomic", False)

@@ -276,6 +276,8 @@ _TABLE: Final = (
     (218, "task-requeued", "task of a dead worker is lost", "a task commits in a later attempt than its first"),
     (219, "task-atomic", "half of a task's writes commit", "one of the writes of an attempt fails"),
     (240, "script-record-fits", "script's calls are replayed on another state", "a dry run sees a wrong state"),
+    (241, "changed-read", "transaction commits on a changed read", "a guard finds that its read has changed"),
+    (242, "task-rerun", "conflict fails a task", "the commit of a task meets a conflict"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

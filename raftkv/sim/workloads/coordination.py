@@ -64,6 +64,7 @@ class Coordination:
             "scheduler": programs.scheduler,
             "publisher": programs.publisher,
             "modifier": programs.modifier,
+            "transactor": programs.transactor,
             "dict watcher": programs.dict_watcher,
         }
         self._running: dict[str, Process] = {}

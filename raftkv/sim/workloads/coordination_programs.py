@@ -11,6 +11,7 @@ import random
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from raftkv.kv.fingerprint import fingerprint
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, CoordinationModel
 from raftkv.sim.trace import Violation
@@ -39,6 +40,13 @@ def _words(text: str) -> list[bytes]:
 
 def _nested(*commands: list[bytes]) -> list[bytes]:
     return [word for command in commands for word in (b"%d" % len(command), *command)]
+
+
+def _expect(fields: dict[bytes, bytes], name: bytes | None) -> list[bytes]:
+    """Return the guard that the dict's field `name` is as in `fields`; with None, that the whole dict is."""
+    if name is None:
+        return [b"RAFTKV.EXPECT", b"dict", fingerprint(fields), b"HGETALL"]
+    return [b"RAFTKV.EXPECT", b"dict", fingerprint(fields.get(name)), b"HGET", name]
 
 
 def _is_transient(reply: Reply) -> bool:
@@ -218,6 +226,18 @@ class Programs:
             reply = yield from session.write([b"RAFTKV.HCAS", b"dict", field, value, *condition])
             known[field] = value if reply == 1 else reply[0]
 
+    def transactor(self, spawn: Spawn) -> Program[None]:
+        """Raise a counter, unless the `modifier` has changed what this process read a moment ago."""
+        session, rng = self._session(), self._rng
+        while True:
+            commands = [self._read_dict(), [b"INCR", b"guarded writes"]]
+            yield 3 * self._think()
+            yield from session.write([b"RAFTKV.EXEC", b"0", *_nested(*rng.sample(commands, 2))])
+
+    def _read_dict(self) -> list[bytes]:
+        """Return the guard for a read of the dict at this moment."""
+        return _expect(self._model.fields, self._rng.choice((b"a", b"b", None)))
+
     def dict_watcher(self, spawn: Spawn) -> Program[None]:
         """Track the dict, and follow it from the cursor of the previous watcher."""
         now = yield from self._session().write([b"RAFTKV.HTRACK", b"dict"])
@@ -294,22 +314,24 @@ class Programs:
                 first = min(self._model.tasks[task_id].attempts)
                 if first < fence and self._rng.random() < 0.3:  # a report of an earlier attempt arrives late
                     yield from self._report(session, [task_id, b"%d" % first], lease)
+                guards = [self._read_dict()] if self._rng.random() < 0.3 else []
                 yield self._think() * self._rng.choice((1, 1, 4))
-                yield from self._report(session, [task_id, b"%d" % fence], lease)
+                yield from self._report(session, [task_id, b"%d" % fence], lease, *guards)
         yield from self._leave(session, lease)
 
-    def _report(self, session: _Session, attempt: list[bytes], lease: int) -> Program[None]:
+    def _report(self, session: _Session, attempt: list[bytes], lease: int, *guards: list[bytes]) -> Program[None]:
         """End an attempt. A missing member can hold the cluster at version 2, which knows only plain failures."""
-        yield from session.write(self._outcome(attempt, lease), fallback=[b"RAFTKV.TASK.FAIL", *attempt, b"error"])
+        request = self._outcome(attempt, lease, *guards)
+        yield from session.write(request, fallback=[b"RAFTKV.TASK.FAIL", *attempt, b"error"])
 
-    def _outcome(self, attempt: list[bytes], lease: int) -> list[bytes]:
+    def _outcome(self, attempt: list[bytes], lease: int, *guards: list[bytes]) -> list[bytes]:
         """Draw how an attempt ends. Whenever it commits, it raises the counter."""
         choice = self._rng.random()
         if choice < 0.02:
             return [b"RAFTKV.TASK.POSTPONE", *attempt, b"reason"]
         if choice < 0.1:
             return [b"RAFTKV.TASK.FAIL", *attempt, b"error", *self._rng.choice(([], [b"CRASHED"], [b"DELAY", b"20"]))]
-        writes = [[b"INCR", TASK_COUNTER]]
+        writes = [[b"INCR", TASK_COUNTER], *guards]
         if choice < 0.25:
             writes.append(_words(_ENQUEUE.format(f"task{next(self._numbers)}")))
         elif choice < 0.5:

@@ -14,6 +14,7 @@ from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, Replicated
 from raftkv.client.operation import run_blocking
 from raftkv.objects.transactions.snapshot import Snapshot
 from raftkv.testing import Cluster
+from tests.objects.conftest import node_at
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 FILL = {
@@ -46,6 +47,7 @@ FILL = {
         (ReplicatedCounter, call("add"), call("add"), True),
     ],
 )
+@pytest.mark.usefixtures("either_commit")
 def test_only_what_was_read_conflicts(client, kind, inside, outside, conflicts):
     target, log, runs = kind(client, "target"), ReplicatedList(client, "log"), count()
     FILL[kind](target)
@@ -185,10 +187,14 @@ class Bank:
 
 @pytest.mark.long
 def test_overlapping_transfers_are_serializable():
-    with Cluster(1) as cluster:
-        bank = Bank(cluster.client)
-        bank.transfer("outer", 0, 1, 5, lambda: bank.acknowledged or bank.transfer("inner", 1, 2, 7))
-        bank.check()
+    for version in 7, 8:
+        with node_at(None, max_machine_version=version) as node:
+            overlap_two_transfers(Bank(node.client))
+
+
+def overlap_two_transfers(bank):
+    bank.transfer("outer", 0, 1, 5, lambda: bank.acknowledged or bank.transfer("inner", 1, 2, 7))
+    bank.check()
 
 
 @pytest.mark.long

@@ -107,6 +107,7 @@ def test_a_view_behaves_like_its_object(node, client, kind):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("either_commit")
 def test_writes_and_reads_may_exceed_the_arguments_of_a_lua_call(client):
     items, members, values = ReplicatedDict(client, "d"), ReplicatedSet(client, "s"), ReplicatedList(client, "l")
     numbers = range(8_001)

@@ -21,10 +21,11 @@ SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500
     ("swarm", "hazards"),
     [
         (QUIET, {"lease-lasts-ttl", "stale-token", "fair-lock", "stale-fence", "task-requeued", "task-atomic"}),
+        (QUIET, {"changed-read", "task-rerun"}),
         (FAILOVERS, {"lease-ends", "watch-no-gap"}),
         (SNAPSHOTS, {"wake-after-snapshot"}),
     ],
-    ids=["client faults", "failovers", "snapshots"],
+    ids=["client faults", "conflicts", "failovers", "snapshots"],
 )
 @pytest.mark.sample(1)
 def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
