@@ -1,8 +1,10 @@
-"""The `raftkv backup` commands that look into a backup. `raftkv.admin.backups` does the work.
+"""The `raftkv backup` commands that look into a backup or roll it back. `raftkv.admin.backups` does the work.
 
 ::
 
     options   the options that all `raftkv backup` commands share
+    listing   `backup list`
     export    `backup export`
     wait      `backup wait`
+    rollback  `backup rollback`
 """

@@ -20,7 +20,7 @@ from raftkv.continuous.log import Log
 from raftkv.continuous.pieces import ROOT, Content, DamagedPiece, OtherKey, Piece, TornPiece
 from raftkv.continuous.times import OVERLAPPING, offset_near
 from raftkv.errors import BackupError
-from raftkv.history.moments import shown
+from raftkv.history.moments import shown, unix_time_advice
 from raftkv.history.protocol import Moment, Place
 
 _CLOCK_TOLERANCE_MS: Final = 60_000
@@ -49,7 +49,7 @@ def make_plan(log: Log, moment: Moment | None, warn: Callable[[str], None]) -> P
             return _plan_end(log, warn)
         return _plan_place(log, moment) if isinstance(moment, Place) else _plan_time(log, moment.ms, warn)
     except Break as error:
-        raise BackupError(f"{error}. {_advice(log, error.index)}") from None
+        raise BackupError(f"{error}. {_advice(log, error.index)}{unix_time_advice(moment)}") from None
 
 
 def follow_parents(log: Log, tip: Piece, place: Place) -> Plan:
@@ -222,6 +222,8 @@ def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
         is_latest = before is None or before.order <= _order_of(base, offset_ms)
         if is_latest and wall_ms <= base.created_ms:  # nothing was written between the two
             return _only(base)
+    if before is not None and before.clock_ms == clock_ms and not log.is_torn(before):  # the end of a listed period
+        return follow_parents(log, before, Place(before.last))
     last = max([0 if before is None else before.last, *(base.index for base in earlier)])
     if later or any(base.index > last for base in log.bases):
         raise Break(problem, last)

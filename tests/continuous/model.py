@@ -91,6 +91,9 @@ class Directory:
     def names(self):
         return sorted({path.partition("/")[0] for path in self._below()})
 
+    def sizes(self):
+        return {path: len(self._bucket.files[self._prefix + path]) for path in self._below() if "/" not in path}
+
     def directories(self):
         return sorted({path.partition("/")[0] for path in self._below() if "/" in path})
 

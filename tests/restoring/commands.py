@@ -8,7 +8,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from raftkv_cli.main import main
-from tests.continuous.nodes import logging_node
+from tests.continuous.nodes import logging_node, wait_for_backup
 
 
 def invoke(*arguments, exit_code=0, answer=None):
@@ -20,7 +20,23 @@ def invoke(*arguments, exit_code=0, answer=None):
 def exported(source, *options):
     """Return the values that `backup export` writes, by key."""
     lines = map(json.loads, invoke("backup", "export", source, *options).stdout.splitlines())
-    return {line["key"]: line["value"] for line in lines if "key" in line}
+    return {str(line["key"]): line["value"] for line in lines if "key" in line}
+
+
+def listed(source):
+    return json.loads(invoke("backup", "list", source, "--json").stdout)
+
+
+def fork(backups, directory):
+    """Let a node with `directory` write on after a drill has restored it. Return the logs of both sides."""
+    with logging_node(directory, backups, restore_if_empty=True) as production:
+        production.client.set("side", "both")
+        wait_for_backup(production)
+        with program(backups) as drill:
+            drill.client.set("side", "drill")
+        production.client.set("side", "production")
+    names = [log["name"] for log in listed(backups)["logs"] if log["state"] == "forked"]
+    return {exported(backups, "--log", name)["side"]: name for name in names}
 
 
 def program(destination, **settings):

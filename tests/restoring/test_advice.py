@@ -6,17 +6,13 @@ import subprocess
 
 import pytest
 
-from tests.backup.restored_nodes import run
+from raftkv.errors import BackupError
+from tests.backup.restored_nodes import address, run
 from tests.compat.nodes import call, free_address, wait_until
-from tests.restoring.commands import files_in, program, shell_environment
+from tests.continuous.nodes import logging_node, wait_for_backup
+from tests.restoring.commands import exported, files_in, fork, program, shell_environment
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
-
-
-@pytest.fixture
-def backups(tmp_path):
-    (tmp_path / "my backups").mkdir()
-    return tmp_path / "my backups"
 
 
 @pytest.mark.skipif(os.name != "posix", reason="the advice is for a POSIX shell")
@@ -39,3 +35,51 @@ def test_a_drill_in_the_environment_of_production_leaves_its_backup_alone(tmp_pa
         finally:
             drill.terminate()
     assert files_in(backups) == before
+
+
+def test_both_steps_in_the_error_about_a_fork_lead_out(tmp_path, backups):
+    logs = fork(backups, tmp_path / "data")
+    with pytest.raises(BackupError, match=r"raftkv backup rollback.*a new backup_to") as refusal:
+        program(backups).start()
+    assert set(re.findall(r"(?m)^  --log (\S+)", str(refusal.value))) == set(logs.values())
+    assert "A restore would fail" in run("list", backups)
+
+    with logging_node(tmp_path / "data", tmp_path / "new") as node:
+        wait_for_backup(node)
+    assert exported(tmp_path / "new") == {"side": "production"}
+
+    run("rollback", backups, "--log", logs["drill"], "--yes")
+    with program(backups) as node:
+        assert node.client.get("side") == b"drill"
+
+
+def test_a_rollback_reports_a_program_that_wrote_during_its_question(backups, monkeypatch):
+    with program(backups) as node:
+
+        def write(*_, **__):
+            node.client.incr("orders")
+            return wait_for_backup(node)
+
+        write()
+        monkeypatch.setattr("click.confirm", write)
+        output = run("rollback", backups, exit_code=1)
+    logs = re.findall(r"(?m)^  --log (\S+)", output)
+    assert {exported(backups, "--log", log)["orders"] for log in logs} == {"1", "2"}
+
+
+def test_unix_seconds_are_answered_with_the_time_that_works(backups):
+    with program(backups) as node:
+        node.client.set("order", "tea")
+        seconds = int(node.client.execute("TIME")[0]) + 1
+        live = run("create", backups / "manual", "--at", seconds, "--server", address(node), exit_code=1)
+    for refusal in live, run("export", backups, "--at", seconds, exit_code=1):
+        assert exported(backups, "--at", re.search(r"write '(.*)'", refusal)[1]) == {"order": "tea"}
+
+
+@pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="needs root")
+def test_root_adds_no_backup_that_the_program_could_not_read(backups):
+    with program(backups) as node:
+        node.client.set("order", "tea")
+    for path in backups.iterdir():
+        os.chown(path, 12345, -1)
+    assert "sudo -u '#12345'" in run("rollback", backups, "--yes", exit_code=1)

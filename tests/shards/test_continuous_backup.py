@@ -28,6 +28,9 @@ def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
 
     assert exported_backup(backups) == exported_backup(backups, "--at", "now") == {key: key for key in "abcd"}
     assert exported_backup(backups, "--at", before_split) == {"a": "early"}
+    listing = document(None, "backup", "list", backups)
+    assert {log["group"]: log["state"] for log in listing["logs"]} == {"home": "newest", child: "newest"}
+    assert "bad-release.md" in run(None, "backup", "rollback", backups, "--at", before_split, "--yes", code=1)
     groups = document(None, "backup", "verify", backups)["groups"]
     assert {group["source"]["shards"]["group"] for group in groups} == {"home", child}
     place = "--data-dir", tmp_path / "unused", "--name", "n9", "--peer", "127.0.0.1:1"

@@ -1,6 +1,9 @@
-"""Looks into backups, without a cluster.
+"""Looks into backups and rolls them back, without a cluster.
 
 ::
 
+    listing    what a location holds, and which state a restore would take
+    periods    the restorable periods of a log, and its gaps
+    rollback   makes an earlier state the newest
     export     copies the state of one moment, for `raftkv.admin.transfer.export`
 """
