@@ -4,6 +4,7 @@
 scheduler  threads and clocks on virtual time, put in place of the real ones
 store      the location, whose requests fail, hang, tear and lose their replies
 instance   one process: the shipped backup code around a state machine
+rollbacks  the command that rolls the location back, and its rules
 checker    the rules
 life       the random events
 =========  ====================================================================

@@ -34,6 +34,7 @@ class Checker:
     Attributes:
         states: the digest of every state that an instance has had.
         moments: the time, the name and the resulting set of each write that was made with a correct clock.
+        set_aside: the writes that a rollback has taken out of the newest state.
     """
 
     def __init__(self, life):
@@ -41,6 +42,7 @@ class Checker:
         self.states, self.moments, self.verified_backups = set(), [], set()
         self._safe, self._backups, self._tokens = set(), {}, []
         self._pruned_by_rival, self._uploaded = set(), set()
+        self.set_aside, self._authors = set(), {}
         self._faults, self._has_pruned = [], False
         self._store.on_write, self._store.on_delete = self._written, self._deleting
 
@@ -55,35 +57,39 @@ class Checker:
         index = instance.uploader.report().index
         return {name for written, name in instance.disk.writes.items() if written <= index}
 
+    def backup_by(self, process):
+        """Return the last full backup that `process` has completed, unless it has been deleted."""
+        return self._backups.get(self._authors.get(process))
+
     def verified(self, source):
         self.verified_backups.add(name_of(source))
 
-    def _restore(self, at=None, **options):
+    def restore(self, at=None, **options):
         with patch.object(parallel, "THREADS", 1):
             replay, store = self._store.replay(at, **options)
         require(replay.source.digest in self.states, "right state", "no instance had the restored state")
         return store
 
-    def _logs(self):
+    def logs(self):
         return [name for name in self._store.root.names() if "-log-" in name]
 
     # Restoring.
 
     def check_state(self, store, safe):
-        missing = safe - writes_in(store)
+        missing = safe - self.set_aside - writes_in(store)
         require(not missing, "right state", f"a restore silently lacks {sorted(missing)}")
 
     def check_restorable(self, writes=None):
         """A restore has all reported writes. After a fork or in a gap, each is within reach of --log and --at."""
         require(not self._faults, "retention", self._faults)
-        writes = self.safe_writes() if writes is None else writes
+        writes = (self.safe_writes() if writes is None else writes) - self.set_aside
         try:
-            missing = writes - writes_in(self._restore())
+            missing = writes - writes_in(self.restore())
             require(not missing, "restorable", f"the newest state lacks {sorted(missing)}")
         except BackupError as error:
-            for log in self._logs():
+            for log in self.logs():
                 with suppress(BackupError):
-                    writes -= writes_in(self._restore(log=log))
+                    writes -= writes_in(self.restore(log=log))
             for disk in self._life.disks():
                 if disk.id in self._pruned_by_rival:
                     writes -= writes_in(disk.store)
@@ -94,10 +100,10 @@ class Checker:
     def _before_gap(self, disk, writes):
         first = max((index for index, name in disk.writes.items() if name in writes), default=0)
         last = Driver(disk.store).machine.applied_index
-        for log in self._logs():
+        for log in self.logs():
             for index in range(max(first, last - 200), last + 1) if short_id(log) == disk.id else ():
                 with suppress(BackupError):
-                    return writes_in(self._restore(Place(index), log=log))
+                    return writes_in(self.restore(Place(index), log=log))
         return set()
 
     def check_moment(self):
@@ -109,7 +115,7 @@ class Checker:
             wall_ms, name, writes = self._life.rng.choice(moments)
             warnings = []
             with suppress(BackupError):
-                found = writes_in(self._restore(Time(wall_ms), warnings=warnings))
+                found = writes_in(self.restore(Time(wall_ms), warnings=warnings))
                 require(found == writes or warnings, "right state", f"the time of {name} gives {sorted(found)}")
 
     # Retention and tokens.
@@ -117,14 +123,15 @@ class Checker:
     def _written(self, path):
         if path.endswith(MANIFEST_FILE):
             self._backups[path.split("/")[1]] = decode_file(self._store.files[path]).manifest.source
+            self._authors[self._life.scheduler.process] = path.split("/")[1]
         elif piece := parse_name(path.rpartition("/")[2]):
             self._uploaded |= {(short_id(path.split("/")[1]), index + 1) for index in range(piece.after, piece.last)}
 
     def _deleting(self, path):
         life, name = self._life, path.split("/")[1]
         self._has_pruned = True
-        [deleter] = [instance for instance in life.instances if instance.process is life.scheduler.process]
-        if life.may_fork and (deleter.disk is None or deleter.disk.id != short_id(name)):
+        deleter = next((instance for instance in life.instances if instance.process is life.scheduler.process), None)
+        if life.may_fork and deleter and (deleter.disk is None or deleter.disk.id != short_id(name)):
             self._pruned_by_rival.add(short_id(name))
         if path.endswith(MANIFEST_FILE):
             if name in self.verified_backups & self._promised() and not (life.has_overlapped or life.clocks_step):
@@ -145,7 +152,7 @@ class Checker:
             index = self._backups[name].index + 1
             if short_id(name) not in with_gaps and (short_id(name), index) in self._uploaded:
                 try:
-                    self._restore(Place(index))
+                    self.restore(Place(index))
                 except BackupError as error:
                     raise Violation("retention", f"{name} has lost its pieces: {error}") from None
 

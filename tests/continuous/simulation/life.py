@@ -1,6 +1,7 @@
 """A *life*: random runs of a program with `restore_if_empty` on one location, and a last run without faults."""
 
 import random
+import re
 import sys
 from contextlib import ExitStack
 from itertools import count
@@ -11,10 +12,17 @@ from raftkv.continuous import entries, log, parallel, worker
 from raftkv.server import backup_log, backup_schedule, backup_upkeep
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Instance
+from tests.continuous.simulation.rollbacks import RollbackCommand, roll_back_at_random
 from tests.continuous.simulation.scheduler import Scheduler
 from tests.continuous.simulation.store import Store
 
-_SIMULATED = ("raftkv.continuous.", "raftkv.server.backup_", "raftkv.backup.requests", "raftkv.backup.watchdog")
+_SIMULATED = (
+    "raftkv.admin.backups.",
+    "raftkv.continuous.",
+    "raftkv.server.backup_",
+    "raftkv.backup.requests",
+    "raftkv.backup.watchdog",
+)
 _SCALED = {
     backup_log: {"TIMEOUT_S": 2.0, "FINISH_S": 4.0, "CHECK_EVERY_S": 3.0, "IDLE_CHECK_EVERY_S": 6.0, "_POLL_S": 0.05},
     backup_upkeep: {"TIMEOUT_S": 4.0, "AUDIT_EVERY_S": 8.0, "RETRY_MS": 4000},
@@ -44,7 +52,8 @@ class Life:
         )
         self.fault_rate = rng.choice([0, 0.01, 0.04, 0.1])
         self.clocks_step, self._overlaps, self._loses_files = (rng.random() < 0.3 for _ in range(3))
-        self.has_overlapped = False
+        self._rolls_back = seed % 3 == 2
+        self.has_overlapped = self._has_rolled_back = False
         self.instances, self._writes = [], count(1)
         self.checker = Checker(self)
 
@@ -77,6 +86,9 @@ class Life:
             self.store.fault_rate = self.fault_rate
             self._run_program()
             self.checker.check_restorable()
+            self._has_rolled_back = self._rolls_back and self.rng.random() < 0.5
+            if self._has_rolled_back:
+                roll_back_at_random(self)
         self._start_without_faults()
 
     def _run_program(self):
@@ -84,6 +96,7 @@ class Life:
         earlier = [instance for instance in self.instances if instance.process.is_alive]
         self.has_overlapped |= bool(earlier)
         keeps_disk = self.instances and not earlier and rng.random() < 0.2
+        self.has_overlapped |= bool(keeps_disk) and self._has_rolled_back
         instance = self.start(self.instances[-1].disk if keeps_disk else None)
         for _ in range(100):
             if instance.has_started or not instance.process.is_alive:
@@ -123,6 +136,8 @@ class Life:
             is_forked = self.may_fork and "forked" in str(instance.failure)
             is_in_gap = any(disk.has_gap for disk in self.disks()) and "has a gap" in str(instance.failure)
             require(is_forked or is_in_gap, "next start", instance.failure)
+            if is_forked:
+                self._settle_fork(instance.failure)
             return
         self.write(instance)
         self._recover(instance)
@@ -130,15 +145,23 @@ class Life:
             self.checker.check_pieces_are_kept()
         self._check(instance)
 
+    def _settle_fork(self, error):
+        """A rollback to a log that the error names lets the program start."""
+        log = self.rng.choice(re.findall(r"(?m)^  --log (\S+)", str(error)))
+        if RollbackCommand(self, None, log).run():
+            instance = self.start(None, has_right_clock=True)
+            self.wait_until(lambda: instance.has_started, "rollback", "the start after a settled fork")
+            self.write(instance)
+
     # Steps.
 
     def start(self, disk, *, has_right_clock=False):
-        ahead_ms = self._clock_error() if self.clocks_step and not has_right_clock else 0
+        ahead_ms = self.clock_error() if self.clocks_step and not has_right_clock else 0
         self.trace(f"start with {'its disk' if disk else 'no disk'}, {ahead_ms} ms ahead")
         self.instances.append(Instance(self, f"run {len(self.instances) + 1}", disk, ahead_ms))
         return self.instances[-1]
 
-    def _clock_error(self):
+    def clock_error(self):
         return self.rng.choice([0, 0, 0, 7_200_000, 7_200_000, -7_200_000, 20_000])
 
     def pause(self, seconds):
@@ -171,7 +194,7 @@ class Life:
         self.checker.check_moment()
 
     def _step_clock(self, instance):
-        instance.process.clock_ahead_ms = self._clock_error()
+        instance.process.clock_ahead_ms = self.clock_error()
         self.trace(f"the clock is {instance.process.clock_ahead_ms} ms ahead")
 
     def _wait_for_backup(self, instance):
