@@ -1,14 +1,19 @@
 """A node that fills its empty directory from its backups."""
 
 import shutil
+import time
+from functools import partial
 from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
 
+from raftkv.backup.restore import build
 from raftkv.errors import BackupError, InvalidSettings
+from raftkv.server import backup_upkeep
+from raftkv.server.startup import empty_directory
 from tests.backup.samples import PASSPHRASE, backed_up, filled
-from tests.continuous.nodes import logging_node, wait_for_backup
+from tests.continuous.nodes import logging_node, report, wait_for_backup
 from tests.objects.conftest import eventually, node_at
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
@@ -166,3 +171,42 @@ def test_a_first_start_that_failed_leaves_an_empty_directory(tmp_path, backups):
 def test_contradictory_settings_are_refused(tmp_path, settings):
     with pytest.raises(InvalidSettings, match=r"restore_if_empty|backup_log_ms"):
         logging_node(tmp_path / "data", tmp_path, restore_if_empty=True, **settings)
+
+
+def test_a_node_without_a_log_warns(tmp_path, backups):
+    with capture_logs() as events, node_at(tmp_path / "data", backup_to=backups, restore_if_empty=True):
+        assert "backup_log_off" in [event["event"] for event in events]
+
+
+def test_an_idle_node_finds_that_its_predecessor_has_written_on(tmp_path, backups, monkeypatch):
+    monkeypatch.setattr(backup_upkeep, "FORK_CHECKS_S", range(100))
+    with logging_node(tmp_path / "old", backups, restore_if_empty=True) as old:
+        old.client.incr("runs")
+        wait_for_backup(old)
+        with logging_node(tmp_path / "new", backups, restore_if_empty=True) as new:
+            wait_for_backup(new)
+            old.client.incr("runs")
+            eventually(lambda: report(new).forked)
+            assert "--log" in report(new).problem
+
+
+def test_a_run_that_wrote_nothing_reports_no_loss(tmp_path, backups):
+    count_run(tmp_path / "data", backups)
+    backups.rename(tmp_path / "away")
+    with capture_logs() as events, logging_node(tmp_path / "data", backups, restore_if_empty=True) as node:
+        assert node.client.get("runs") == b"1"
+    assert "backup_log_incomplete" not in [event["event"] for event in events]
+
+
+def test_a_start_with_a_fast_clock_blocks_no_later_one(tmp_path, backups, monkeypatch):
+    def revision(name):
+        with logging_node(tmp_path / name, backups, restore_if_empty=True) as node:
+            node.client.incr("runs")
+            return wait_for_backup(node)
+
+    revision("first")
+    with monkeypatch.context() as patch:
+        patch.setattr(empty_directory, "build", partial(build, wall_ns=lambda: time.time_ns() + 7200 * 10**9))
+        fast = revision("fast")
+    assert time.time_ns() // 1000 < fast < revision("right")
+    assert count_run(tmp_path / "last", backups) == 4

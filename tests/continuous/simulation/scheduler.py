@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
+from raftkv.errors import RaftkvError
 from tests.kv.driver import START_MS
 
 
@@ -77,7 +78,7 @@ class Scheduler:
         finally:
             self._has_ended = True
             for task in self._tasks:
-                with suppress(Exception):
+                with suppress(RaftkvError):  # raised by its clean-up
                     task.throw()
 
     def substitutes(self):

@@ -1,0 +1,49 @@
+"""Which entries count as backed up, in each order of uploads, audits, full backups and losses."""
+
+from raftkv.continuous.pieces import ROOT, Piece
+from raftkv.continuous.position import BackupPosition
+
+FIRST, SECOND = Piece(1, 10, 20, "first", ROOT), Piece(2, 20, 30, "second", "first")
+
+
+def audited():
+    position = BackupPosition()
+    position.uploaded(FIRST, 1)
+    assert position.index == 0
+    position.audited(position.mark, "", "base")
+    return position
+
+
+def test_only_pieces_that_continue_an_audited_one_count():
+    position = audited()
+    position.uploaded(SECOND, 1)
+    position.uploaded(Piece(3, 40, 40, "after a gap", ROOT), 1)
+    assert position.index == 30
+
+
+def test_an_audit_that_finds_a_gap_takes_everything_back():
+    position = audited()
+    assert position.audited(position.mark, "a piece is missing", "")
+    position.uploaded(SECOND, 1)
+    assert position.index == 0
+
+
+def test_results_from_before_a_loss_are_discarded():
+    position = audited()
+    began = position.backup_begun("backup")
+    position.files_lost()
+    position.audited(began, "", "base")
+    position.backup_made(began, "backup", 25)
+    position.uploaded(SECOND, 1)
+    assert position.index == 0
+
+
+def test_a_full_backup_counts_only_once_it_is_verified():
+    position = BackupPosition()
+    position.uploaded(FIRST, 1)
+    began = position.backup_begun("backup")
+    position.uploaded(SECOND, 1)
+    position.audited(position.mark, "", "backup")
+    assert position.index == 0
+    position.backup_made(began, "backup", 25)
+    assert position.index == 30

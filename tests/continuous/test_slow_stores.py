@@ -1,0 +1,60 @@
+"""The time limits of starting and closing a real node apply only while nothing advances."""
+
+import signal
+import threading
+from types import SimpleNamespace
+
+import pytest
+from structlog.testing import capture_logs
+
+from raftkv.backup.location import LocalDirectory
+from raftkv.embedded import run, start_deadline
+from raftkv.embedded.start_deadline import DefaultTimeout, StartDeadline
+from raftkv.server import backup_log
+from tests.continuous.nodes import logging_node, wait_for_backup
+from tests.waiting import DEADLINE_SECONDS, wait_until
+
+pytestmark = pytest.mark.usefixtures("own_logging")
+
+
+@pytest.mark.parametrize(("timeout_s", "left_s"), [(DefaultTimeout(60), [60, 10]), (60.0, [10, -40])])
+def test_a_restore_extends_only_the_default_timeout(monkeypatch, timeout_s, left_s):
+    now = SimpleNamespace(seconds=0, steps=0)
+    monkeypatch.setattr(start_deadline, "time", SimpleNamespace(monotonic=lambda: now.seconds))
+    deadline = StartDeadline(timeout_s, lambda: now.steps)
+    now.steps = 1
+    for expected_s in left_s:
+        now.seconds += 50
+        assert deadline.left_s() == expected_s
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_signal_ends_a_last_upload_that_would_go_on(tmp_path, monkeypatch, shared):
+    (tmp_path / "backups").mkdir()
+    released, polls = threading.Event(), []
+
+    def advance(uploader):
+        polls.append(uploader)
+        if len(polls) == 20:
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        return float("inf")
+
+    previous = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+    node = logging_node(tmp_path / "data", tmp_path / "backups", restore_if_empty=True, shared=shared)
+    try:
+        with capture_logs() as events, node:
+            wait_until("the first backup", lambda: node.status().report.last_backup_ms)
+            wait_for_backup(node)
+            started = [*run.runs]
+            monkeypatch.setattr(LocalDirectory, "_new_file", lambda *name: released.wait(DEADLINE_SECONDS))
+            monkeypatch.setattr(backup_log, "FINISH_S", 0.01)
+            monkeypatch.setattr(backup_log.LogUploader, "_progress_s", advance)
+            node.client.set("key", "value")
+            with pytest.raises(KeyboardInterrupt):
+                node.close()
+            wait_until("the error", lambda: "backup_log_incomplete" in [event["event"] for event in events])
+            run.end_runs(one for one in started if one._closed)
+    finally:
+        released.set()
+        signal.signal(signal.SIGUSR1, previous)
