@@ -3,9 +3,14 @@
 import io
 
 import pytest
+from msgspec.structs import replace
 
+from raftkv.backup.archive import no_progress
 from raftkv.backup.retention import name_of
-from raftkv.continuous.automatic import find_newest
+from raftkv.continuous.automatic import find_newest, publish
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.header import Header, log_name
+from raftkv.continuous.log import Log
 from raftkv.continuous.pieces import framed, read_framed
 from raftkv.continuous.requests import Prune
 from raftkv.errors import BackupError
@@ -80,3 +85,12 @@ def test_an_oversized_piece_is_not_read_whole(start):
 def test_a_large_piece_is_read_whole():
     data = framed(bytes(16), 1, bytes(3 << 20))
     assert read_framed(io.BytesIO(data)) == data
+
+
+def test_a_cluster_that_was_restored_before_it_had_a_founding_id_has_one_log():
+    cluster = Cluster()
+    root, early = cluster.bucket.root, replace(cluster.source, incarnations=(7,))
+    publish(root, None, Header(early), cluster.driver.store, no_progress)
+    later = replace(early, founding="ef" * 16)
+    Log(root, log_name(later), None).write_header(Header(later))
+    assert [log.name for log in Catalog(root, None).ends()] == [log_name(later)]

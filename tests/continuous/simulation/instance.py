@@ -94,6 +94,7 @@ class Instance:
             self._apply(EntryKind.NOOP, b"")
         else:
             self._apply(EntryKind.CONFIGURATION, disk.configuration)
+        if not self.machine.founding:
             self._execute("DEL nothing")  # the first batch stores the founding id
         schedule.start()
         self.has_started = True
