@@ -7,7 +7,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
-from raftkv.backup.location import check_exists, locate, no_warning
+from raftkv.backup.location import existing, locate, no_warning
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
 from raftkv.codec.origin import Origin
@@ -30,7 +30,7 @@ class Destination(Struct, frozen=True):
         """Return the backups, in this process. The arguments and errors are those of `locate`."""
         location = locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress)
         if self.must_exist:
-            check_exists(location)
+            location = existing(location)
         return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)
 
 

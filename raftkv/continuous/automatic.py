@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.backup.archive import Progress
-from raftkv.backup.location import Location, check_exists, reported
+from raftkv.backup.location import Location, existing, reported
 from raftkv.backup.manifest import MANIFEST_FILE, Source
 from raftkv.backup.pages import DATA_FILE, pages_of
 from raftkv.backup.retention import BackupSet
@@ -33,7 +33,7 @@ def find_newest(
     location: Location, passphrase: bytes | None, cluster_name: str, warn: Callable[[str], None]
 ) -> Replay | None:
     """Return the newest state in `location`, or None if it holds no backup. Blocks, and raises `BackupError`."""
-    check_exists(location)
+    location = existing(location)
     catalog = Catalog(location, passphrase)
     if not catalog.unreadable and all(log.is_empty() and not log.ancestors for log in catalog.logs.values()):
         if (other := _find_other_backup(location, 2, catalog.incomplete)) is not None:

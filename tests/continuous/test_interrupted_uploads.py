@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.backup.archive import no_progress
+from raftkv.backup.location import existing, locate
 from raftkv.backup.retention import name_of
 from raftkv.continuous.automatic import find_newest, publish
 from raftkv.continuous.catalog import Catalog
@@ -94,3 +95,12 @@ def test_a_cluster_that_was_restored_before_it_had_a_founding_id_has_one_log():
     later = replace(early, founding="ef" * 16)
     Log(root, log_name(later), None).write_header(Header(later))
     assert [log.name for log in Catalog(root, None).ends()] == [log_name(later)]
+
+
+def test_a_mount_that_vanishes_after_its_check_is_not_created_again(tmp_path):
+    (mount := tmp_path / "mount").mkdir()
+    location = existing(locate(str(mount)))
+    mount.rmdir()
+    with pytest.raises(FileNotFoundError), location.child("backup").create("file"):
+        pass
+    assert not mount.exists()
