@@ -8,6 +8,7 @@
     source          the server that is read
     free_memory     how much the source can buffer
     page_sizes      keeps the source's replies small
+    ordered_pages   lets the source measure the pages of a list or stream, with page.lua
     denials         what is skipped because the source denies a command
     server_info     what a server says about itself
     notes           why a plain import may give a wrong copy

@@ -56,10 +56,10 @@ def elements_of(source: Reader, key: bytes, kind: str) -> Iterator[Element]:
 
 def _list_pages(source: Reader, key: bytes) -> Iterator[list[bytes]]:
     """Read a list by position, up to the length that it has at the start."""
-    start, length, size = 0, source.call("LLEN", key), source.page_size(key, "LLEN")
-    while start < length and (page := source.call("LRANGE", key, start, start + size.count - 1)):
+    start, length, pages = 0, source.call("LLEN", key), source.ordered_pages(key, "LLEN")
+    while start < length and (page := pages.items(start)):
         start += len(page)
-        size.adjust(reply_bytes(page))
+        pages.advance(len(page), reply_bytes(page))
         yield from split_page(page, 1)
 
 

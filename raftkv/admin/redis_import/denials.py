@@ -25,6 +25,12 @@ _SKIPPED: Final = {
     b"WATCH": _LIST_CHECK,
 }
 _SINCE_REDIS_7: Final = (b"FUNCTION", b"PEXPIRETIME")
+_NO_SCRIPT: Final = (
+    "the source refuses EVAL_RO, so the pages of long lists and streams were not measured, and may take more of its "
+    "memory; permit `+eval_ro` on Redis 7.0 or later, or leave as much memory free as the largest key takes"
+)
+_PASSING_ERRORS: Final = ("ASK", "BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MOVED", "TRYAGAIN", "WRONGTYPE")
+"""They concern one key or one moment, and a plain read gets them too."""
 
 
 class Denials:
@@ -33,6 +39,7 @@ class Denials:
     def __init__(self) -> None:
         self._seen: set[bytes] = set()
         self._notes: list[str] = []
+        self.refuses_script = False
 
     def add(self, command: Argument, error: ReplyError, *, is_redis_7: bool) -> None:
         """Record the reply to `command`, if it is a denial."""
@@ -44,6 +51,12 @@ class Denials:
         if "NOPERM" in str(error) or (is_unknown and should_exist):  # EXEC has the code EXECABORT
             self._seen.add(name)
             self._notes.append(f"the source denies {name.decode()}, so {_SKIPPED[name]}")
+
+    def add_script_error(self, error: ReplyError) -> None:
+        """Record that the script which measures a page has failed."""
+        if error.code not in _PASSING_ERRORS:
+            self.refuses_script = True
+            self._notes.append(_NO_SCRIPT)
 
     def take_notes(self) -> list[str]:
         """Return a note for each command that was first denied since the last call."""

@@ -16,6 +16,7 @@ from urllib.parse import parse_qs
 from raftkv.admin.redis_import.connection import SourceConnection
 from raftkv.admin.redis_import.denials import Denials
 from raftkv.admin.redis_import.free_memory import LIMIT_REQUESTS, free_bytes
+from raftkv.admin.redis_import.ordered_pages import SCRIPT, OrderedPages
 from raftkv.admin.redis_import.page_sizes import PAGE_BYTES, OrderedPageSize, PageSize, reply_bytes
 from raftkv.admin.transfer.libraries import sources_by_name
 from raftkv.client.direct import Argument
@@ -72,7 +73,10 @@ class Reader(Protocol):
         """Return the reply to one request. An error reply is raised."""
 
     def page_size(self, key: bytes, length_command: str) -> PageSize:
-        """Return the page size for reading all of the collection `key`."""
+        """Return the page size for scanning the collection `key`."""
+
+    def ordered_pages(self, key: bytes, length_command: str) -> OrderedPages:
+        """Return the pages for reading all of the list or stream `key`."""
 
 
 class Source:
@@ -140,15 +144,27 @@ class Source:
         return length if isinstance(length, int) else 0, size if isinstance(size, int) else 0
 
     def page_size(self, key: bytes, length_command: str) -> PageSize:
-        """Return the page size for reading all of the collection `key`."""
+        """Return the page size for scanning the collection `key`."""
         length, size = self.measure(key, length_command)
-        if length_command in ("LLEN", "XLEN"):
-            return self.ordered_page_size(length, size)
         return PageSize(self.free_bytes, length, size)
 
-    def ordered_page_size(self, length: int, size: int) -> PageSize:
-        """Return the page size for `length` elements of a list or stream, which take `size` bytes."""
-        return OrderedPageSize(self.free_bytes, length, size, self._free_bytes)
+    def ordered_pages(self, key: bytes, length_command: str) -> OrderedPages:
+        """Return the pages for reading all of the list or stream `key`."""
+        return self.pages_for(key, *self.measure(key, length_command))
+
+    def pages_for(self, key: bytes, length: int, size: int) -> OrderedPages:
+        """Return the pages for `length` elements of a list or stream, which take `size` bytes."""
+        prediction = OrderedPageSize(self.free_bytes, length, size, self._free_bytes)
+        return OrderedPages(self.call, key, prediction, self._run_page_script, length)
+
+    def _run_page_script(self, *arguments: Argument) -> list[Any] | None:
+        if self.denials.refuses_script:
+            return None
+        try:
+            return [*self.call("EVAL_RO", SCRIPT, 1, *arguments)]
+        except ReplyError as error:
+            self.denials.add_script_error(error)
+            return None
 
     def libraries(self, listing: Sequence[Any]) -> dict[bytes, bytes]:
         """Return the code of the libraries in a reply to FUNCTION LIST, by name. Each takes a reply of its own."""

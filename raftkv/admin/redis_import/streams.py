@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from raftkv.admin.redis_import.ordered_pages import OrderedPages
 from raftkv.admin.redis_import.page_sizes import PAGE_BYTES, PageSize, reply_bytes
 from raftkv.admin.redis_import.source import Reader, Request, as_dict, now_ms
 from raftkv.admin.transfer.records import Element
@@ -41,14 +42,14 @@ def stream_requests(source: Reader, key: bytes, target: bytes) -> Iterator[Reque
 
 def entries_of(source: Reader, key: bytes, last: bytes = b"+") -> Iterator[Element]:
     """Yield the entries of the stream `key` up to the ID `last`."""
-    return entries_after(source, key, b"0-0", last, source.page_size(key, "XLEN"))
+    return entries_after(source.ordered_pages(key, "XLEN"), b"0-0", last)
 
 
-def entries_after(source: Reader, key: bytes, known: bytes, last: bytes, size: PageSize) -> Iterator[Element]:
+def entries_after(pages: OrderedPages, known: bytes, last: bytes) -> Iterator[Element]:
     """Yield the entries after the ID `known`, up to the ID `last`."""
     start = _after(known, last)
-    while start and (page := source.call("XRANGE", key, start, last, "COUNT", size.count)):
-        size.adjust(sum(reply_bytes(fields) for _, fields in page))
+    while start and (page := pages.entries(start, last)):
+        pages.advance(len(page), sum(reply_bytes(fields) for _, fields in page))
         yield from ((entry_id, *fields) for entry_id, fields in page)
         start = _after(page[-1][0], last)
 

@@ -54,7 +54,11 @@ def test_a_replica_writes_and_evictions_are_noted(sides, tmp_path, monkeypatch):
 
 def test_each_denied_command_is_noted_once(sides, tmp_path):
     sides.source.call("RPUSH", "jobs", *range(1100))
-    sides.restrict("~*", "+@read", "+@connection", "+@transaction", "-@dangerous", "+info", "+time", "+function|list")
+    sides.source.call("RPUSH", "more jobs", *range(1100))
+    rules = "~*", "+@read", "+@connection", "+@transaction", "-@dangerous", "+info", "+time", "+function|list"
+    sides.restrict(*rules)
+    assert notes(sides).count("+eval_ro") == 1
+    sides.restrict(*rules, "+eval_ro")
     assert notes(sides) == ""
     sides.restrict("~*", "+@read")
     assert sorted(re.findall(r"denies (\w+)", notes(sides))) == [

@@ -15,10 +15,12 @@ from raftkv.admin.redis_import.server_info import ServerInfo
 from raftkv.admin.redis_import.source import Source, parse_source_url
 from raftkv.admin.redis_import.streams import entries_of
 from raftkv.client.pool import Connection
+from raftkv.errors import ReplyError
 from tests.e2e.redis_data import running_redis
 from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.long
+with_and_without_script = pytest.mark.parametrize("rule", ["+eval_ro", "-eval_ro"])
 ELEMENT_BYTES = 50_000
 ADD = {
     "list": lambda number, value: ("RPUSH", "k", value),
@@ -77,11 +79,12 @@ def test_no_round_trip_takes_more_than_a_page_and_one_element(sides, monkeypatch
 
 
 @pytest.mark.parametrize("shift", [-150, -2, 2, 150])
-def test_a_queue_that_shifts_between_pages_is_read_without_gaps(tmp_path, shift):
+@with_and_without_script
+def test_a_queue_that_shifts_between_pages_is_read_without_gaps(tmp_path, shift, rule):
     with running_redis(tmp_path) as server:
-        jobs = [b"%d" % number for number in range(5000)]
+        jobs = [b"%300d" % number for number in range(5000)]
         server.call("RPUSH", "jobs", *jobs)
-        server.call("ACL", "SETUSER", "default", "-info")  # or one page would have all jobs
+        server.call("ACL", "SETUSER", "default", "-info", rule)  # or one page would have all jobs
         settings, _ = parse_source_url(server.address, None, None, [None] * 3)
         read = []
         with SourceConnection(settings, DEADLINE_SECONDS) as connection:
@@ -94,13 +97,13 @@ def test_a_queue_that_shifts_between_pages_is_read_without_gaps(tmp_path, shift)
     assert read == jobs
 
 
-def read_queue(directory, sizes, maxmemory, rule="+info"):
+def read_queue(directory, sizes, maxmemory, *rules):
     """Return the pages in which a list with elements of these sizes is read."""
     with running_redis(directory) as server:
         jobs = [os.urandom(size) for size in sizes]
         server.call("RPUSH", "jobs", *jobs)
         server.call("CONFIG", "SET", "maxmemory", maxmemory)
-        server.call("ACL", "SETUSER", "default", rule)
+        server.call("ACL", "SETUSER", "default", *rules)
         settings, _ = parse_source_url(server.address, None, None, [None] * 3)
         with SourceConnection(settings, DEADLINE_SECONDS) as connection:
             pages = [*aligned_pages(Source(connection), b"jobs")]
@@ -109,19 +112,21 @@ def read_queue(directory, sizes, maxmemory, rule="+info"):
 
 
 @pytest.mark.parametrize("maxmemory", [0, "1gb"])
-def test_a_queue_with_a_few_large_jobs_is_not_read_one_job_at_a_time(tmp_path, maxmemory):
+@with_and_without_script
+def test_a_queue_with_a_few_large_jobs_is_not_read_one_job_at_a_time(tmp_path, maxmemory, rule):
     sizes = [*[300] * 49, ELEMENT_BYTES] * 60
-    assert len(read_queue(tmp_path, sizes, maxmemory)) < len(sizes) / 10
+    assert len(read_queue(tmp_path, sizes, maxmemory, rule)) < len(sizes) / 10
 
 
-def test_a_long_queue_whose_jobs_have_grown_takes_few_round_trips(tmp_path):
+@with_and_without_script
+def test_a_long_queue_whose_jobs_have_grown_takes_few_round_trips(tmp_path, rule):
     """A plain import fails unless it reads a whole list between two changes."""
-    assert len(read_queue(tmp_path, [*[100] * 15_000, *[1000] * 3000], 0)) < 200
+    assert len(read_queue(tmp_path, [*[100] * 15_000, *[1000] * 3000], 0, rule)) < 200
 
 
 @pytest.mark.parametrize(("maxmemory", "rule"), [("8mb", "+info"), (0, "-info")])
 def test_very_large_jobs_are_read_singly_unless_the_source_is_known_to_have_room(tmp_path, maxmemory, rule):
-    pages = read_queue(tmp_path, [*[100] * 600, *[300_000] * 16], maxmemory, rule)
+    pages = read_queue(tmp_path, [*[100] * 600, *[300_000] * 16], maxmemory, rule, "-eval_ro")
     assert max(map(size_of, pages)) <= PAGE_BYTES
 
 
@@ -179,8 +184,8 @@ def measured_source(server):
         ("stream", ["XADD k 1-1 f v", "XGROUP CREATE k g 0", "XREADGROUP GROUP g c STREAMS k >", "XTRIM k MAXLEN 0"]),
     ],
 )
-def test_adjacent_large_elements_fit_in_the_free_memory(tmp_path, kind, earlier):
-    with running_redis(tmp_path) as server:
+def test_adjacent_large_elements_fit_in_the_free_memory_without_the_script(tmp_path, kind, earlier):
+    with running_redis(tmp_path, "--rename-command", "EVAL_RO", "") as server:
         for command in earlier:
             server.call(*command.split())
         server.pipeline([ADD[kind](0, os.urandom(size)) for size in [*[100] * 4000, *[100_000] * 30]])
@@ -189,6 +194,51 @@ def test_adjacent_large_elements_fit_in_the_free_memory(tmp_path, kind, earlier)
         with measured_source(server) as (source, sizes):
             assert len([*(entries_of(source, b"k") if kind == "stream" else elements_of(source, b"k", kind))]) == 4030
         assert max(sizes) < PAGE_BYTES / 2
+
+
+def read_all(source, kind):
+    elements = entries_of(source, b"k") if kind == "stream" else elements_of(source, b"k", kind)
+    return [element[-1] for element in elements]
+
+
+@with_and_without_script
+@pytest.mark.parametrize("kind", ["list", "stream"])
+def test_a_second_burst_of_large_elements_fits_in_the_free_memory(tmp_path, kind, rule):
+    values = [os.urandom(size) for size in [*[80_000] * 20, *[100] * 1000, *[80_000] * 50, *[100] * 1000]]
+    with running_redis(tmp_path) as server:
+        server.pipeline([ADD[kind](0, value) for value in values])
+        server.call("ACL", "SETUSER", "default", "-config", "-info", rule)
+        with measured_source(server) as (source, sizes):
+            assert read_all(source, kind) == values
+    assert max(sizes) < PAGE_BYTES
+    assert len(sizes) < (40 if rule == "+eval_ro" else 2000)
+
+
+def test_equal_jobs_are_read_exactly_although_the_overlap_fills_a_page(tmp_path):
+    """A search for the latest job would find an earlier one."""
+    jobs = [b"small"] * 20 + [b"x" * 200_000] * 3 + [b"small", b"y" * 2 * PAGE_BYTES, b""]
+    with running_redis(tmp_path) as server, measured_source(server) as (source, _):
+        server.call("RPUSH", "k", *jobs, *jobs)
+        server.call("ACL", "SETUSER", "default", "-info")
+        assert [len(job) for page in aligned_pages(source, b"k") for job in page] == [*map(len, jobs * 2)]
+
+
+def test_the_script_runs_while_the_source_takes_no_writes(tmp_path):
+    """The stream ends at the highest possible ID, after which Redis accepts no range."""
+    with running_redis(tmp_path) as server, measured_source(server) as (source, _):
+        server.call("XADD", "k", f"{2**64 - 1}-{2**64 - 1}", "f", "v")
+        server.call("CONFIG", "SET", "maxmemory", 1, "min-replicas-to-write", 99)
+        server.call("CLIENT", "PAUSE", 3_600_000, "WRITE")
+        assert read_all(source, "stream") == [b"v"]
+        assert not source.denials.take_notes()
+
+
+def test_a_key_that_changes_its_type_does_not_count_as_a_refusal_of_the_script(tmp_path):
+    with running_redis(tmp_path) as server, measured_source(server) as (source, _):
+        server.call("SET", "k", "v")
+        with pytest.raises(ReplyError, match="WRONGTYPE"):
+            read_all(source, "stream")
+        assert not source.denials.take_notes()
 
 
 def test_a_source_that_hides_its_buffer_limit_is_read_in_small_pages(tmp_path):

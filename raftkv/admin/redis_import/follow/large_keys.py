@@ -24,6 +24,7 @@ from raftkv.admin.redis_import.follow.stream_groups import (
     read_groups,
 )
 from raftkv.admin.redis_import.keys import COLLECTIONS
+from raftkv.admin.redis_import.ordered_pages import OrderedPages
 from raftkv.admin.redis_import.page_sizes import PageSize
 from raftkv.admin.redis_import.server_info import ServerInfo
 from raftkv.admin.redis_import.source import Source
@@ -75,6 +76,9 @@ class _ClusterReader:
 
     def page_size(self, key: bytes, length_command: str) -> PageSize:
         return PageSize()
+
+    def ordered_pages(self, key: bytes, length_command: str) -> OrderedPages:
+        return OrderedPages(self.call, key, PageSize())
 
 
 class LargeKeys:
@@ -142,8 +146,8 @@ class LargeKeys:
             return False
         new = min(wanted.added - found.added, wanted.length)
         new_bytes = size - int((wanted.length - new) * self._entry_bytes[key])
-        page_size = self._source.ordered_page_size(new, new_bytes)
-        entries = entries_after(self._source, key, found.last, wanted.last, page_size)
+        pages = self._source.pages_for(key, new, new_bytes)
+        entries = entries_after(pages, found.last, wanted.last)
         self._write(chain(end_changes(key, hashes, wanted.first, entries), [_set_counters(key, wanted)]))
         if read_counters(self._cluster, key) != wanted:  # entries between the ends were deleted
             return False

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from raftkv.admin.redis_import.ordered_pages import OrderedPages
 from raftkv.admin.redis_import.page_sizes import PAGE_BYTES, reply_bytes
 from raftkv.admin.redis_import.source import Source
 
@@ -19,32 +20,37 @@ _SEARCHES: Final = 3
 
 def aligned_pages(source: Source, key: bytes) -> Iterator[list[bytes]]:
     """Yield about as many elements of the list `key` as it has at the start."""
-    unread, size = source.call("LLEN", key), source.page_size(key, "LLEN")
+    unread, pages = source.call("LLEN", key), source.ordered_pages(key, "LLEN")
     position = 0
     latest: list[bytes] = []
     while unread > 0:
-        page, position = _next_page(source, key, position, size.count, latest)
+        page, position = _next_page(source, key, pages, position, latest)
         if not page:
             return
         yield page
         unread -= len(page)
         latest = (latest + page)[-_COMPARED_ELEMENTS:]
-        size.adjust(reply_bytes(page) * size.count // len(page))
+        pages.advance(len(page), reply_bytes(page))
 
 
-def _next_page(source: Source, key: bytes, position: int, count: int, latest: list[bytes]) -> tuple[list[bytes], int]:
-    """Return about `count` elements that follow `latest`, which ended before `position`, and the position after them."""
+def _next_page(
+    source: Source, key: bytes, pages: OrderedPages, position: int, latest: list[bytes]
+) -> tuple[list[bytes], int]:
+    """Return some elements that follow `latest`, which ended before `position`, and the position after them."""
     can_overlap = latest and len(latest[-1]) < PAGE_BYTES
     for _ in range(_SEARCHES if can_overlap else 0):
-        start = max(position - count // 8 - 1, 0)
-        page = source.call("LRANGE", key, start, position + count - 1)
-        if end := _end_of(latest, page, position - start):
-            return page[end:], start + len(page)
+        overlap = min(pages.count // 8 + 1, position)
+        page = pages.items(position, overlap)
+        if len(page) == overlap and page[-len(latest) :] == latest[-overlap:]:
+            break  # nothing has moved, but the next element did not fit
+        if end := _end_of(latest, page, overlap):
+            return page[end:], position - overlap + len(page)
         found = source.optional("LPOS", key, latest[-1])
         if found is None:
             break
         position = found + 1
-    return source.call("LRANGE", key, position, position + count - 1), position + count
+    page = pages.items(position)
+    return page, position + len(page)
 
 
 def _end_of(latest: list[bytes], page: list[bytes], expected: int) -> int | None:
