@@ -13,6 +13,7 @@ from raftkv.errors import Unavailable
 from raftkv.forks import per_process
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import LOCK_PATH
+from raftkv.storage.meeting_point import has_socket
 
 _Place = tuple[str, Path | Address]
 _Owner = TypeVar("_Owner")
@@ -38,6 +39,13 @@ class Started(Generic[_Owner]):
     def has_directory(self) -> bool:
         """Return whether the run has a directory, and the program has neither deleted nor replaced it."""
         return self.lock_file is not None and self.lock_file == _lock_file_in(self.place)
+
+    def was_deleted(self) -> bool:
+        """Return whether the run has lost its directory, and no shared node can be reached in its place."""
+        _, directory = self.place
+        if not isinstance(directory, Path) or self.lock_file is None or self.has_directory():
+            return False
+        return not has_socket(directory)
 
 
 class Places(Generic[_Owner]):

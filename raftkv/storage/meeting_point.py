@@ -116,3 +116,8 @@ class MeetingPoint:
 def socket_path(data_dir: Path) -> Path:
     """Return the path of the socket of the shared node in `data_dir`."""
     return data_dir.absolute() / _FOLDER / _SOCKET
+
+
+def has_socket(data_dir: Path) -> bool:
+    """Return whether the `socket_path` exists."""
+    return os.path.exists(socket_path(data_dir))

@@ -106,6 +106,26 @@ def test_a_deleted_directory_gives_an_empty_node(tmp_path, at):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("sharers", [1, 2])
+def test_a_shared_node_starts_again_after_its_directory_is_deleted(tmp_path, at, sharers):
+    earlier = [Node(tmp_path / "data", shared=True, **at).start() for _ in range(sharers)]
+    count(earlier[0])
+    delete(tmp_path / "data")
+    for expected in (1, 2):
+        with Node(tmp_path / "data", shared=True, **at) as node:
+            assert count(node) == expected
+
+
+@pytest.mark.long
+def test_a_shared_node_that_has_lost_only_its_lock_file_keeps_running(tmp_path, at):
+    first = Node(tmp_path, shared=True, **at).start()
+    (tmp_path / "LOCK").unlink()
+    with Node(tmp_path, shared=True, **at) as second:
+        count(second)
+    assert count(first) == 2
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("same_node", [False, True])
 def test_a_node_that_failed_on_its_deleted_directory_frees_the_path(tmp_path, at, same_node):
     """RocksDB allows a process one open database per path."""
