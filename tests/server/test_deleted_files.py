@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv import ReplicatedDict
-from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain
+from raftkv.errors import RaftkvError, ReplyError, Unavailable
 from raftkv.server import deleted_files, next_start
 from raftkv.server.startup import data_directory
 from raftkv.storage.disk import OsDisk
@@ -140,11 +140,23 @@ def test_a_script_is_refused_once_the_loss_is_known(site):
 
 
 @pytest.mark.long
+def test_scripts_and_the_writes_after_them_get_the_advice(site):
+    node = site.node().start()
+    script = "EVAL", "return redis.call('INCR', KEYS[1])", 1, "hits"
+    node.client.execute(*script)
+    delete_logs(site.root / "n1")
+    wait_for_loss(node)
+    for request in (script, ("DEL", "hits")):
+        with pytest.raises(Unavailable, match="was deleted"):
+            node.client.within(1).execute(*request)
+    assert node.client.get("hits") == b"1"
+
+
+@pytest.mark.long
 def test_a_script_that_finds_the_loss_does_not_stop_the_only_voter(site, monkeypatch):
-    """Its entry is in the log and cannot be applied, so it gets no reply."""
     monkeypatch.setattr(deleted_files, "CHECK_MS", NEVER_MS)
     node = node_with_a_lost_value(site)
-    with pytest.raises(Uncertain):
+    with pytest.raises(Unavailable, match="was deleted"):
         node.client.within(2).execute(*READING_SCRIPT)
     wait_for_loss(node)
     assert node.client.get("key") == b"7"
@@ -190,6 +202,27 @@ def test_an_ephemeral_node_is_exempt(site):
     delete_logs(site.root / "n1")
     wait_for_loss(durable)
     assert all(serves(ephemeral) for _ in range(100))
+
+
+def replace_with_copies(directory):
+    for path in [*directory.glob("wal/*.log")]:
+        shutil.copy(path, directory / "copy")
+        (directory / "copy").replace(path)
+
+
+@pytest.mark.parametrize("delete", [*DELETIONS, replace_with_copies])
+def test_another_link_does_not_hide_a_deletion(tmp_path, delete):
+    with closing(Wal.open(OsDisk(tmp_path / "data"), SMALL_SEGMENTS)) as wal:
+        shutil.copytree(tmp_path / "data", tmp_path / "links", copy_function=os.link)
+        assert wal.deleted_file() is None
+        delete(tmp_path / "data")
+        assert wal.deleted_file() is not None
+
+
+def test_inode_numbers_that_never_match_are_no_deletion(tmp_path, monkeypatch):
+    monkeypatch.setattr(os.path, "samestat", lambda first, second: False)
+    with closing(Wal.open(OsDisk(tmp_path), SMALL_SEGMENTS)) as wal:
+        assert wal.deleted_file() is None
 
 
 def test_a_renamed_log_is_not_deleted(tmp_path):
