@@ -1,5 +1,6 @@
 """SENTINEL, `+switch-master`, and followers that appear as masters."""
 
+import pytest
 from msgspec import structs
 
 from raftkv.kv.replies import NO_ARRAY, Failure, Pushes
@@ -67,6 +68,35 @@ def test_a_node_without_a_leader_sends_clients_elsewhere():
     master, replicas, quorum = harness.do("SENTINEL master shop", "SENTINEL replicas shop", "SENTINEL ckquorum shop")
     assert all(b"s_down" in one[b"flags"] for one in (master, *replicas))
     assert quorum.code == "NOQUORUM"
+
+
+STOPPING_LEADER = (structs.replace(FACTS.peers[0], is_stopping=True),)
+
+
+@pytest.mark.parametrize("question", ["get-master-addr-by-name shop", "MASTER shop", "MASTERS"])
+def test_a_question_waits_for_the_successor_of_a_stopping_leader(question):
+    harness = follower(peers=STOPPING_LEADER)
+    harness.do(f"SENTINEL {question}")
+    harness.pass_time(ELECTION_WAIT_MS)
+    assert harness.answers() == []
+    harness.lead(2)
+    harness.pass_time(10)
+    assert "h1" in str(harness.answers())
+
+
+def test_readers_find_the_replicas_while_the_leader_stops():
+    [[replica]] = follower(peers=STOPPING_LEADER).do("SENTINEL REPLICAS shop")
+    assert (replica[b"ip"], replica[b"flags"]) == (b"h1", b"slave")
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_stopping_node_reports_a_stopping_master_as_down_at_once(leads):
+    harness = follower(peers=STOPPING_LEADER, is_stopping=True)
+    if leads:
+        harness.lead(2)
+    address, [master] = harness.do("SENTINEL get-master-addr-by-name shop", "SENTINEL MASTERS")
+    assert address == NO_ARRAY
+    assert b"s_down" in master[b"flags"]
 
 
 def test_a_new_master_is_announced_once():
