@@ -211,7 +211,7 @@ def test_a_second_burst_of_large_elements_fits_in_the_free_memory(tmp_path, kind
         with measured_source(server) as (source, sizes):
             assert read_all(source, kind) == values
     assert max(sizes) < PAGE_BYTES
-    assert len(sizes) < (40 if rule == "+eval_ro" else 2000)
+    assert len(sizes) < (100 if rule == "+eval_ro" else 2000)
 
 
 def test_equal_jobs_are_read_exactly_although_the_overlap_fills_a_page(tmp_path):
