@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.backup.conftest import s3, sftp
+from tests.backup.conftest import s3
 
-__all__ = ["s3", "sftp"]
+__all__ = ["s3"]
 
 
 @pytest.fixture

@@ -26,6 +26,7 @@ def restored_index(bucket, at=None):
         return None
 
 
+@pytest.mark.long
 @pytest.mark.sample(5)
 @pytest.mark.parametrize("seed", range(100))
 def test_exactly_the_listed_moments_can_be_restored(seed):

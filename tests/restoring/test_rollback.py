@@ -1,5 +1,7 @@
 """The rules of `raftkv backup rollback`."""
 
+from contextlib import ExitStack
+
 import pytest
 
 from raftkv.admin.backups.rollback import Rollback
@@ -12,6 +14,7 @@ from raftkv.errors import BackupError
 from raftkv.history.protocol import Place, Time
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Member
+from tests.backup import real_stores
 from tests.backup.restored_nodes import run
 from tests.backup.samples import backed_up, filled
 from tests.continuous.model import Cluster, heir_of
@@ -139,18 +142,27 @@ def test_a_single_backup_has_nothing_to_roll_back(tmp_path):
     assert "backup restore" in run("rollback", backed_up(tmp_path, filled().store), "--yes", exit_code=1)
 
 
-@pytest.mark.long
-@pytest.mark.usefixtures("own_logging")
-@pytest.mark.parametrize("store", ["s3", "sftp"])
-def test_a_backup_on_a_server_is_rolled_back(request, store):
-    server = request.getfixturevalue(store)
-    url = "s3://backups/app" if store == "s3" else server.url("/")
+def check_rollback_at(url):
     with program(url) as node:
         node.client.set("order", "tea")
         good = wait_for_backup(node)
         node.client.set("order", "garbage")
-    if store == "s3":
-        server.deny = lambda method, query: method == "DELETE" or "delete" in query
     run("rollback", url, "--at", good, "--yes")
     assert [log["state"] for log in listed(url)["logs"]] == ["continued", "newest"]
     assert exported(url) == {"order": "tea"}
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("own_logging")
+def test_a_rollback_needs_no_right_to_delete(s3):
+    s3.deny = lambda method, query: method == "DELETE" or "delete" in query
+    check_rollback_at("s3://backups/app")
+
+
+@pytest.mark.long
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("own_logging")
+@pytest.mark.parametrize("server", [real_stores.seaweedfs, real_stores.openssh])
+def test_a_backup_on_a_real_server_is_rolled_back(server, tmp_path_factory, monkeypatch):
+    with ExitStack() as stack:
+        check_rollback_at(server(tmp_path_factory.mktemp("store"), monkeypatch, stack).url)
