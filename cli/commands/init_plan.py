@@ -100,7 +100,8 @@ def read_written(directory: Path) -> Written:
         written.common.pop("backup_to", None)  # a new leader would write its backups unencrypted
     if "backup_to" not in written.common:
         written.common.pop("backup_log_ms", None)
-    written.common.pop("restore_if_empty", None)  # a node that joins refuses it
+    written.common.pop("restore_if_empty", None)  # a node that joins refuses these
+    written.common.pop("take_over", None)
     return written
 
 

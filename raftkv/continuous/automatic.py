@@ -30,11 +30,15 @@ _RUNBOOK: Final = 'follow "Restore" in docs/operations/backup.md'
 
 
 def find_newest(
-    location: Location, passphrase: bytes | None, cluster_name: str, warn: Callable[[str], None]
+    location: Location,
+    passphrase: bytes | None,
+    cluster_name: str,
+    warn: Callable[[str], None],
+    earlier: Catalog | None = None,
 ) -> Replay | None:
     """Return the newest state in `location`, or None if it holds no backup. Blocks, and raises `BackupError`."""
-    location = existing(location)
-    catalog = Catalog(location, passphrase)
+    location = existing(location) if earlier is None else earlier.location
+    catalog = Catalog(location, passphrase, earlier=earlier)
     if not catalog.unreadable and all(log.is_empty() and not log.ancestors for log in catalog.logs.values()):
         if (other := _find_other_backup(location, 2, catalog.incomplete)) is not None:
             raise BackupError(

@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from raftkv.backup.encryption import SALT_BYTES, Cipher
+from raftkv.backup.manifest import Claim
 from raftkv.backup.pages import MAX_PAGE_BYTES
 from raftkv.errors import BackupError
 from raftkv.history.spans import Record
@@ -78,12 +79,14 @@ class Point(Struct, frozen=True, array_like=True):
     digest: bytes
 
 
-class Content(Struct, frozen=True, array_like=True):
+class Content(Struct, frozen=True, array_like=True, omit_defaults=True):
     """The `records` that follow the state `start`. `offset_ms` is the wall clock minus the log's clock."""
 
     start: Point
     offset_ms: Annotated[int, Meta(gt=-(1 << 45), lt=1 << 45)]
     records: list[Record]
+    claim: Claim | None = None
+    """Identifies the late piece of a fenced node, if retention has deleted the rest of its log."""
 
     def point(self, index: int) -> Point:
         """Return the state after the entry `index`, which is `start` or one of `records`."""

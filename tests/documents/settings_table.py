@@ -26,7 +26,7 @@ _TOPICS = {
     "Redis clients": "emulate_redis notify_keyspace_events followers_as_masters script_*",
     "Load": "max_* request_timeout_ms",
     "Disk": "compact_* quota_bytes snapshot_*",
-    "Backups and history": "backup_* restore_if_empty history_*",
+    "Backups and history": "backup_* restore_if_empty take_over history_*",
     "Logging": "log_*",
     "Client commands": "server user",
     "The development cluster": "development.*",

@@ -1,0 +1,123 @@
+"""The data that a node finds in its directory, if it has `take_over` or had it in its last run.
+
+Another instance may have written since, so such a node always restores the backup.
+
+Invariants:
+
+- The data is replaced only if the backup has all that is known to have been acknowledged from it.
+- It is moved to a hidden subdirectory. That is deleted at the next start, but never if it was written without `take_over`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import shutil
+from contextlib import closing, suppress
+from typing import Final
+
+from raftkv.continuous.catalog import short_id
+from raftkv.continuous.replay import Replay
+from raftkv.errors import InvalidSettings
+from raftkv.storage.disk import OsDisk, replace_file, sync_directory
+from raftkv.storage.identity import load_identity
+from raftkv.storage.restore_marks import AUTOMATIC_STAGING, TAKE_OVER_PATH
+from raftkv.storage.wal.wal import LOCK_PATH, Wal, WalSettings
+
+PREVIOUS: Final = ".previous"
+BEFORE_TAKE_OVER: Final = ".before-take-over-"
+_CLAIM_PATH: Final = ".claim"
+_MOVING: Final = ".moving"
+"""The prefix of such a subdirectory while it is being filled."""
+_ACKNOWLEDGED: Final = re.compile(r"([0-9]{20}) (\S+)\n")
+
+
+class EarlierData:
+    """The locked directory `disk`. `has_unmarked_data` says that it was written without `take_over`."""
+
+    def __init__(self, disk: OsDisk, wal_settings: WalSettings) -> None:
+        self._disk = disk
+        self._root = disk.root
+        self._wal_settings = wal_settings
+        self.has_unmarked_data = False
+
+    def last_claim(self) -> str:
+        """Return the last claim that was made from this directory, or an empty string."""
+        return self._read(_CLAIM_PATH).strip()
+
+    def note_claim(self, claim: str) -> None:
+        """See `LocalData`."""
+        replace_file(self._disk, _CLAIM_PATH, f"{claim}\n".encode())
+
+    def note_acknowledged(self, log: str, index: int) -> None:
+        """Record that `log` has reached `index`. It is not synced, because it only detects a backup that lost files."""
+        with suppress(OSError), (self._root / TAKE_OVER_PATH).open("r+b") as file:
+            file.write(f"{index:020} {log}\n".encode())
+
+    def check_covered_by(self, replay: Replay | None) -> None:
+        """See `LocalData`."""
+        if self.has_unmarked_data and (replay is None or not self._is_backed_up(replay)):
+            raise InvalidSettings(
+                f"{self._root} was written without --take-over, and the backup may lack some of its writes. Start the "
+                "node once without that setting, and stop it when its backup has caught up; or move the directory away"
+            )
+        found = _ACKNOWLEDGED.match(self._read(TAKE_OVER_PATH))
+        if found is not None and (replay is None or not _reaches(replay, found[2], int(found[1]))):
+            raise InvalidSettings(
+                f"the backup lacks writes that were acknowledged from {self._root}; check --backup-to. To continue with "
+                f"the directory's data, delete its file {TAKE_OVER_PATH}, and start once without --take-over and with "
+                "an empty backup location. To continue with the backup, move the directory away"
+            )
+
+    def _is_backed_up(self, replay: Replay) -> bool:
+        identity = load_identity(self._disk)
+        with closing(Wal.open(self._disk, self._wal_settings)) as wal:
+            last = wal.recovered.last.index
+        return identity is not None and any(
+            log.source and identity.incarnation in log.source.incarnations and _reaches(replay, name, last)
+            for name, log in replay.catalog.logs.items()
+            if short_id(name) == identity.cluster_id.hex()[:8] and not log.is_empty()
+        )
+
+    def move_aside(self) -> None:
+        """Empty the directory for the restored state."""
+        if self._names():
+            name = f"{BEFORE_TAKE_OVER}{secrets.token_hex(4)}" if self.has_unmarked_data else PREVIOUS
+            shutil.rmtree(self._root / name, ignore_errors=True)
+            (self._root / f"{_MOVING}{name}").mkdir(0o700)
+            self.finish_moving()
+
+    def finish_moving(self) -> None:
+        """Complete a `move_aside` that has begun."""
+        for moving in self._root.glob(f"{_MOVING}.*"):
+            for name in self._names():
+                (self._root / name).rename(moving / name)
+            sync_directory(moving)
+            moving.rename(self._root / moving.name.removeprefix(_MOVING))
+            sync_directory(self._root)
+
+    def mark(self, *, takes_over: bool) -> None:
+        """Record whether the next data in the emptied directory is written with `take_over`."""
+        if not takes_over:
+            (self._root / TAKE_OVER_PATH).unlink()
+            sync_directory(self._root)
+        elif not self._disk.exists(TAKE_OVER_PATH):
+            replace_file(self._disk, TAKE_OVER_PATH, b"")
+
+    def _names(self) -> list[str]:
+        names = set(os.listdir(self._root)) - {LOCK_PATH, "lost+found"}
+        return [name for name in names if not name.startswith((".", AUTOMATIC_STAGING))]
+
+    def _read(self, name: str) -> str:
+        return (self._root / name).read_text("ascii", "replace") if self._disk.exists(name) else ""
+
+
+def _reaches(replay: Replay, log: str, index: int) -> bool:
+    """Return whether the newest state is, or descends from, the entry `index` of `log`."""
+    if replay.log.name == log:
+        return replay.plan.place.index >= index
+    if reached := [ancestor.index for ancestor in replay.log.ancestors if ancestor.log == log]:
+        return max(reached) >= index
+    # Retention has deleted that log. The names of all epochs of a cluster end with its founding id.
+    return replay.log.name[-8:] == log[-8:] and replay.plan.place.index > index

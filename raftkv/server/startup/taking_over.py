@@ -1,0 +1,65 @@
+"""The automatic restore of a node that has `take_over`, or had it in its last run. It replaces the directory's data."""
+
+from __future__ import annotations
+
+import shutil
+from functools import partial
+
+from raftkv.backup.manifest import Source
+from raftkv.continuous.replay import record_descent
+from raftkv.continuous.takeover import Takeover
+from raftkv.kv.store import Rows
+from raftkv.server.startup.earlier_data import EarlierData
+from raftkv.server.startup.empty_directory import AutomaticRestore
+from raftkv.storage.disk import Disk
+from raftkv.storage.restore_marks import AUTOMATIC_STAGING, TAKE_OVER_PATH
+
+
+class ReplacingRestore(AutomaticRestore):
+    """A start that fails leaves the earlier data where it was."""
+
+    async def replace(self, earlier: EarlierData) -> str:
+        """Fill the directory, and return the node's claim, which is empty without `take_over`."""
+        earlier.finish_moving()
+        if self._disk.exists(TAKE_OVER_PATH):
+            for staging in self._disk.root.glob(f"{AUTOMATIC_STAGING}*"):
+                shutil.rmtree(staging)
+        else:
+            earlier.has_unmarked_data = not self.prepare()
+        takes_over = self._settings.take_over
+        result = await self._in_thread(partial(self._take_over if takes_over else self._restore_unclaimed, earlier))
+        if result is None:
+            return ""
+        reached, claim = result
+        earlier.move_aside()
+        earlier.mark(takes_over=takes_over)
+        if reached is not None:
+            self._move_up(reached)
+        return claim
+
+    def _take_over(self, earlier: EarlierData) -> tuple[Source | None, str]:
+        settings, location = self._settings, self._locate()
+        held = earlier.last_claim() if settings.keeps_claim else ""
+        takeover = Takeover(location, settings.backup_key, settings.cluster_name, self._warn, earlier, held)
+
+        def publish(disk: Disk, restored: Source, rows: Rows) -> None:
+            takeover.publish(record_descent(takeover.replay.ancestors, disk, restored, rows), rows, self._check_running)
+
+        def build() -> None:
+            self._log_start(takeover.replay)
+            self._build(takeover, publish)
+
+        has_state = takeover.run(build, partial(self._check_running, 0, 0))
+        if not has_state:
+            self._log_empty_start(location)
+        self._events.info("backup_claimed", claim=takeover.claim)
+        return takeover.source if has_state else None, takeover.claim
+
+    def _restore_unclaimed(self, earlier: EarlierData) -> tuple[Source | None, str]:
+        replay = self._find()
+        earlier.check_covered_by(replay)
+        if replay is None:
+            return None, ""
+        self._log_start(replay)
+        self._build(replay, partial(self._publish, replay))
+        return replay.source, ""
