@@ -4,15 +4,17 @@ import io
 
 import pytest
 
+from tests.continuous.simulation.deploys import Deploys
 from tests.continuous.simulation.life import Life
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.sample(60)
+@pytest.mark.sample(80)
+@pytest.mark.parametrize("kind", [Life, Deploys], ids=["restore_if_empty", "take_over"])
 @pytest.mark.parametrize("seed", range(300))
-def test_no_rule_is_broken_in_a_life(seed):
-    life = Life(seed)
+def test_no_rule_is_broken_in_a_life(kind, seed):
+    life = kind(seed)
     life.run()
     assert life.store.counts["answered"]
 

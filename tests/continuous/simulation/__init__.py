@@ -7,5 +7,6 @@ instance   one process: the shipped backup code around a state machine
 rollbacks  the command that rolls the location back, and its rules
 checker    the rules
 life       the random events
+deploys    other events and rules, for a program with `take_over`
 =========  ====================================================================
 """

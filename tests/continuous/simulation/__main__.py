@@ -5,6 +5,7 @@ import sys
 from collections import Counter
 
 from tests.continuous.simulation.checker import Violation
+from tests.continuous.simulation.deploys import Deploys
 from tests.continuous.simulation.life import Life
 
 
@@ -13,10 +14,11 @@ def main():
     parser.add_argument("--seeds", type=int, default=100)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--trace", action="store_true", help="print each request and event")
+    parser.add_argument("--take-over", action="store_true", help="simulate overlapping deploys with that setting")
     options = parser.parse_args()
     failed, requests = 0, Counter()
     for seed in range(options.first, options.first + options.seeds):
-        life = Life(seed, sys.stdout if options.trace else None)
+        life = (Deploys if options.take_over else Life)(seed, sys.stdout if options.trace else None)
         try:
             life.run()
         except Violation as violation:

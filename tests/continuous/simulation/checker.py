@@ -156,8 +156,12 @@ class Checker:
                 except BackupError as error:
                     raise Violation("retention", f"{name} has lost its pieces: {error}") from None
 
-    def check_token(self, token):
+    @property
+    def highest_token(self):
+        return max(self._tokens, default=0)
+
+    def check_token(self, token, highest_before):
         """Tokens rise. The sides of a fork only avoid each other's."""
         require(token not in self._tokens, "tokens", f"{token} was issued twice")
-        require(self._life.may_fork or token > max(self._tokens, default=0), "tokens", f"{token} is too low")
+        require(self._life.may_fork or token > highest_before, "tokens", f"{token} is too low")
         self._tokens.append(token)

@@ -50,7 +50,7 @@ class Disk:
 class Instance:
     """It is also the replica, the history, the event loop and the logger that the backup's code sees."""
 
-    role, ready_to_serve = Role.LEADER, True
+    role, ready_to_serve, claim = Role.LEADER, True, ""
     raft, space = SimpleNamespace(leader="n1"), SimpleNamespace(files_lost="")
 
     def __init__(self, life, name, disk, clock_ahead_ms):
@@ -85,6 +85,7 @@ class Instance:
         self.term = self.machine.applied_term + 1
         disk.history_start = disk.history_start or self._present()
         exports = Exports(self, disk, disk.identity, self._wall_ms, lambda *timer: None)
+        exports.claim = self.claim
         schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, self, self._wall_ms)
         schedule.upkeep = LogUpkeep(settings, self, schedule, disk.ancestors, exports.describe_present)
         interval_ms = settings.tuning.backup_log_ms

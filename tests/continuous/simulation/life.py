@@ -36,6 +36,8 @@ _RECOVERY_S = 150
 
 
 class Life:
+    instance_class, checker_class = Instance, Checker
+
     def __init__(self, seed, output=None):
         rng = self.rng = random.Random(seed)
         self._output = output
@@ -50,12 +52,13 @@ class Life:
         self.settings = SimpleNamespace(
             backup_to="memory://bucket", backup_key=None, cluster_name="raftkv", restore_if_empty=True, tuning=tuning
         )
+        self.settings.take_over = False
         self.fault_rate = rng.choice([0, 0.01, 0.04, 0.1])
         self.clocks_step, self._overlaps, self._loses_files = (rng.random() < 0.3 for _ in range(3))
         self._rolls_back = seed % 3 == 2
         self.has_overlapped = self._has_rolled_back = False
         self.instances, self._writes = [], count(1)
-        self.checker = Checker(self)
+        self.checker = self.checker_class(self)
 
     @property
     def may_fork(self):
@@ -158,7 +161,7 @@ class Life:
     def start(self, disk, *, has_right_clock=False):
         ahead_ms = self.clock_error() if self.clocks_step and not has_right_clock else 0
         self.trace(f"start with {'its disk' if disk else 'no disk'}, {ahead_ms} ms ahead")
-        self.instances.append(Instance(self, f"run {len(self.instances) + 1}", disk, ahead_ms))
+        self.instances.append(self.instance_class(self, f"run {len(self.instances) + 1}", disk, ahead_ms))
         return self.instances[-1]
 
     def clock_error(self):
@@ -187,7 +190,7 @@ class Life:
 
     def _acknowledge(self, instance, name, token):
         if instance.disk.ancestors:  # a first run that uploads nothing is followed by another first run
-            self.checker.check_token(token)
+            self.checker.check_token(token, self.checker.highest_token)
 
     def _check(self, instance):
         self.checker.check_restorable()
