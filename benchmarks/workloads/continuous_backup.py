@@ -35,7 +35,7 @@ TIME_RATIO: Final = "restore time at ten times the pieces"
 MEMORY_RATIO: Final = "restore memory at ten times the pieces"
 
 _AFTER_FAILOVER_S: Final = 2.0
-_REQUEST_S: Final = 0.02
+REQUEST_S: Final = 0.02
 _SHORTEST_INTERVAL_MS: Final = 10
 _RESTORE_TIMEOUT_S: Final = 1800
 
@@ -53,7 +53,8 @@ def cost_label(destination: str) -> str:
 
 
 @contextmanager
-def _store() -> Iterator[S3Server]:
+def s3_store() -> Iterator[S3Server]:
+    """Run an S3 server in this process. Raises `NotMeasured` if no node could reach it."""
     if importlib.util.find_spec("s3fs") is None:
         raise NotMeasured("s3fs not found; pip install s3fs")
     with running_s3() as store:
@@ -75,15 +76,15 @@ def loss(directory: Path, recorder: Recorder, *, runs: int) -> None:
 
 def _lose_all(directory: Path, *, seconds: float, has_failover: bool) -> float:
     """Return how long before the end the oldest lost write was acknowledged."""
-    with _store() as store:
+    with s3_store() as store:
         with BackedUpRaftkv(directory, store) as servers:
             leader = servers.wait_for_leader()
             servers.wait_until_backed_up(leader)
             followers = [node for node in servers.nodes if node != leader]
-            acknowledged_s = _count(followers[0], seconds)
+            acknowledged_s = count_for(followers[0], seconds)
             if has_failover:
                 servers.kill(leader)
-                acknowledged_s += _count(followers[0], _AFTER_FAILOVER_S)
+                acknowledged_s += count_for(followers[0], _AFTER_FAILOVER_S)
             # An uploading child would outlive its node for a moment, but not its machine.
             store.deny = lambda method, query: method not in ("GET", "HEAD")
             ended_s = time.perf_counter()
@@ -93,7 +94,7 @@ def _lose_all(directory: Path, *, seconds: float, has_failover: bool) -> float:
     return ended_s - lost_s[0] if lost_s else 0.0
 
 
-def _count(node: Node, seconds: float) -> list[float]:
+def count_for(node: Node, seconds: float) -> list[float]:
     """Increment a counter for `seconds`, and return the time of each acknowledgement."""
     times_s, end_s = [], time.perf_counter() + seconds
     with Connection(node.client_port) as client:
@@ -107,7 +108,7 @@ def cost(directory: Path, recorder: Recorder, *, seconds: float, rounds: int) ->
     """Compare the CPU time per write of a cluster for each destination with that of one without backups."""
     load = Load("SET", 64, seconds)
     with ExitStack() as stack:
-        store = stack.enter_context(_store())
+        store = stack.enter_context(s3_store())
         clusters = [
             Raftkv(directory / "plain"),
             BackedUpRaftkv(directory / "directory"),
@@ -138,8 +139,8 @@ def _cpu_s_per_write(servers: Raftkv, load: Load) -> float:
 def restore(directory: Path, recorder: Recorder, *, keys: int, pieces: int) -> None:
     """Restore a full backup of `keys` and then `pieces` from a slow S3 server, and again with ten times the pieces."""
     source, results, writes = BackedUpNode(directory / "source", interval_ms=None), [], 0
-    with _store() as store:
-        store.delay_s = _REQUEST_S
+    with s3_store() as store:
+        store.delay_s = REQUEST_S
         with source:
             source.fill(keys)
         source.interval_ms = _SHORTEST_INTERVAL_MS
@@ -170,7 +171,7 @@ def _write_pieces(source: BackedUpNode, count: int) -> int:
     with source:
         source.wait_until_backed_up(node)
         while (missing := count - len(list(source.backups.glob("*-log-*/*/*")))) > 0:
-            writes += len(_count(node, missing * _SHORTEST_INTERVAL_MS / 1000))
+            writes += len(count_for(node, missing * _SHORTEST_INTERVAL_MS / 1000))
             source.wait_until_backed_up(node)
         source.stop(node)
     return writes

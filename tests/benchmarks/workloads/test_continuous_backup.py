@@ -7,7 +7,7 @@ import pytest
 from raftkv_bench.scenarios import Scenario, run
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.targets import target_tables
-from raftkv_bench.workloads import continuous_backup
+from raftkv_bench.workloads import continuous_backup, takeover
 from tests.benchmarks.recording_progress import RecordingProgress
 
 
@@ -18,6 +18,10 @@ from tests.benchmarks.recording_progress import RecordingProgress
         (continuous_backup.LOSS, partial(continuous_backup.loss, runs=2), 1),
         (continuous_backup.COST, partial(continuous_backup.cost, seconds=1.0, rounds=2), 2),
         (continuous_backup.RESTORE, partial(continuous_backup.restore, keys=1_000, pieces=30), 3),
+        (takeover.START, partial(takeover.start, runs=2), 1),
+        (takeover.WRITES, partial(takeover.writes, seconds=2.0), 2),
+        (takeover.DEPLOYS, partial(takeover.deploys, rounds=3), 1),
+        (takeover.PAUSE, partial(takeover.pause, keys=100, runs=1), 1),
     ],
 )
 def test_every_target_gets_a_verdict(tmp_path, title, trial, targets):

@@ -1,0 +1,77 @@
+"""The steps of a takeover, on a location in memory."""
+
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.backup.archive import no_progress
+from raftkv.continuous.claims import check_claim, claim_above, list_claims, write_claim
+from raftkv.continuous.replay import header_of
+from raftkv.continuous.takeover import Takeover
+from raftkv.errors import BackupError, Fenced
+from tests.continuous.model import Cluster
+from tests.kv.driver import empty_store
+
+
+class Claimant(Cluster):
+    def __init__(self, bucket=None):
+        super().__init__(bucket)
+        self.claim = claim_above(max(list_claims(self.bucket.root), default=""))
+        write_claim(self.bucket.root, self.claim)
+        self.pieces(2)
+
+    @property
+    def source(self):
+        return replace(super().source, claim=self.claim)
+
+
+def take_over(bucket, before_publishing=lambda: None, held=""):
+    start = Takeover(bucket.root, None, "raftkv", Mock(), Mock(), held)
+
+    def build():
+        start.load(store := empty_store(), no_progress)
+        before_publishing()
+        start.publish(
+            header_of(start.replay.ancestors, replace(start.source, cluster_id="ee" * 16)), store, no_progress
+        )
+
+    start.run(build)
+
+
+def test_a_start_that_cannot_use_the_backup_fences_no_node():
+    old = Claimant()
+    old.bucket.corrupt(old.pieces(2)[0])
+    with pytest.raises(BackupError, match="damaged"):
+        take_over(old.bucket)
+    assert list_claims(old.bucket.root) == [old.claim]
+
+
+def test_a_start_that_is_replaced_as_it_publishes_fails():
+    bucket = Claimant().bucket
+    with pytest.raises(Fenced):
+        take_over(bucket, lambda: Claimant(bucket))
+
+
+def test_a_program_that_has_lost_its_claim_does_not_replace_its_successor():
+    old = Claimant()
+    new = Claimant(old.bucket)
+    with pytest.raises(Fenced):
+        take_over(old.bucket, held=old.claim)
+    assert list_claims(old.bucket.root)[-1] == new.claim
+
+
+def test_a_node_whose_claim_was_deleted_may_not_answer():
+    old = Claimant()
+    old.bucket.files.clear()
+    with pytest.raises(BackupError, match="does not list"):
+        check_claim(old.bucket.root, old.claim)
+
+
+def test_a_late_piece_of_a_deleted_log_is_no_fork():
+    old = Claimant()
+    new = Claimant(old.bucket)
+    for path in [path for path in old.bucket.files if old.log in path]:
+        del old.bucket.files[path]
+    old.pieces(1)
+    assert old.bucket.restored() == new.state
