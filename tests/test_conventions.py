@@ -74,6 +74,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/net/unix.py": "it opens the folder of a Unix socket, which holds no data",
     "raftkv/storage/change_counter.py": "its file is shared memory, which means nothing after a restart",
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
+    "raftkv/storage/program_record.py": "its file means nothing once its processes have ended",
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",

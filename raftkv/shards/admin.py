@@ -47,6 +47,8 @@ class ShardAdmin:
         return self._group.propose(Enable())
 
     def check(self) -> None:
+        if self._replica.stays_single:
+            raise InvalidRequest(self._replica.stays_single)
         self._group.require_lead()
         versions = self._replica.versions
         if versions.applied < SHARDS_VERSION:

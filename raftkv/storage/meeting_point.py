@@ -18,11 +18,13 @@ from raftkv.errors import DirectoryInUse, StorageError
 from raftkv.net.unix import connect_unix, unix_address
 from raftkv.storage.change_counter import ChangeCounter
 from raftkv.storage.disk import DirectoryLock, OsDisk
+from raftkv.storage.program_record import ProgramRecord
 
 _FOLDER: Final = ".shared"
 _LOCK: Final = "LOCK"
 _SOCKET: Final = "socket"
 _COUNTER: Final = "changes"
+_PROGRAM: Final = "program"
 _BACKLOG: Final = 1024
 
 _no_fork = threading.RLock()
@@ -57,6 +59,10 @@ class MeetingPoint:
     def is_deleted(self) -> bool:
         """Whether the folder is gone, so that no process can connect or take over."""
         return not os.path.exists(self._disk.root)
+
+    def join_program(self) -> ProgramRecord:
+        """Count this process as part of the program, until it closes the result. Raises `StorageError`."""
+        return ProgramRecord(self._disk.root / _PROGRAM)
 
     def try_lock(self) -> DirectoryLock | None:
         """Take the lock, or return None if another holder has it. Raises `StorageError` if the disk fails."""

@@ -52,7 +52,7 @@ class ReadRun(Struct, eq=False):
             self.before = None
         connection = self.connection
         held = self.in_background or self.awaits_expiry or connection.closed or connection.output_full
-        return not held and bool(self.commands)
+        return not (held or connection.reads_paused) and bool(self.commands)
 
     def answer(self, replies: list[Reply]) -> None:
         """Answer the first reads with `replies`."""

@@ -16,6 +16,7 @@ class Client(ReplyTarget, Protocol):
 
     freshness: Freshness
     output_full: bool
+    reads_paused: bool
     read_bytes: int
     logged_index: Index
     logged_term: Term
@@ -51,7 +52,7 @@ class InternalReader:
 
     def __init__(self, freshness: Freshness) -> None:
         self.freshness = freshness
-        self.closed = self.output_full = self.timed_out = False
+        self.closed = self.output_full = self.reads_paused = self.timed_out = False
         self.read_bytes = self.logged_index = self.logged_term = 0
 
     def reads_answered(self, ticket: int, replies: list[Reply]) -> None:

@@ -1,0 +1,164 @@
+"""What the programs of a real node with `take_over` see while its store hangs, and after it was fenced."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import raftkv
+from raftkv.client import Client
+from raftkv.embedded.run import PROBE_SECONDS
+from raftkv.errors import Fenced, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
+from raftkv.server.backup_log import LogUploader
+from tests.continuous.nodes import logging_node
+from tests.waiting import DEADLINE_SECONDS, wait_until
+
+pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
+
+FENCED = "taken over"
+
+
+class Tally(raftkv.Machine):
+    total: int = 0
+
+    @raftkv.command
+    def add(self) -> int:
+        self.total += 1
+        return self.total
+
+    @raftkv.query
+    def read(self) -> int:
+        return self.total
+
+
+@pytest.fixture
+def instance(tmp_path):
+    """Returns nodes with one backup location, which they contact only when a reply needs it."""
+    backups = tmp_path / "backups"
+    backups.mkdir()
+    common = {"backup_log_ms": 3_600_000, "restore_if_empty": True, "take_over": True}
+    return lambda directory, **settings: logging_node(tmp_path / directory, backups, **common, **settings)
+
+
+@pytest.fixture
+def store_hangs(monkeypatch):
+    """While this event is set, a request for a confirmation waits for the first one after that."""
+    hangs, request = threading.Event(), LogUploader.request_confirmation
+    latest = [0]
+
+    def request_unless_hanging(self):
+        if hangs.is_set():
+            return latest[0] + 1
+        latest[0] = request(self)
+        return latest[0]
+
+    monkeypatch.setattr(LogUploader, "request_confirmation", request_unless_hanging)
+    return hangs
+
+
+def has_failed(node):
+    try:
+        node.client.ping()
+    except RaftkvError as error:
+        return FENCED in str(error)
+    return False
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_only_local_reads_show_an_unconfirmed_write(instance, store_hangs, shared):
+    with instance("data", shared=shared) as node, Tally.replicated(node, "tally") as tally:
+        items, client = raftkv.ReplicatedDict(node, "items"), node.client
+        items["key"] = tally.add()
+        store_hangs.set()
+        with pytest.raises(Uncertain):
+            items.within(0.5)["key"] = 2
+        wait_until("the local read", lambda: items["key"] == 2)
+        for call in (
+            lambda: items.within(0.3).get("key", consistent=True),
+            lambda: items.within(0.3).setdefault("key", 3),
+            lambda: client.transact(lambda transaction: items.using(transaction)["key"], timeout=0.3),
+        ):
+            with pytest.raises((Unavailable, Uncertain)):
+                call()
+        assert client.ping()
+        assert node.status().leader
+        store_hangs.clear()
+        assert items.get("key", consistent=True) == 2
+
+
+def test_a_machine_does_not_learn_of_its_own_call_from_the_local_state(instance, store_hangs):
+    with instance("data") as node, Tally.replicated(node, "tally") as tally:
+        tally.add()
+        store_hangs.set()
+        with pytest.raises(Uncertain):
+            tally.within(0.5).add()
+        assert tally.read() == 1
+        store_hangs.clear()
+        assert tally.consistent().read() == 2
+
+
+def test_a_fenced_node_says_so_to_its_program_and_to_remote_clients(instance):
+    with instance("old") as old, Client(old.url, timeout=2) as remote, ThreadPoolExecutor() as threads:
+        remote.within(DEADLINE_SECONDS).set("key", "old")
+        blocked = threads.submit(old.client.blpop, "jobs", DEADLINE_SECONDS)
+        wait_until("the pop to block", lambda: b"blocked_clients:1" in old.client.info("clients"))
+        with instance("new") as new:
+            with pytest.raises(Uncertain, match=FENCED):
+                remote.set("key", "late")
+            assert FENCED in str(blocked.exception())
+            assert has_failed(old)
+            assert FENCED in str(old._run._server.check_ready())
+            assert new.client.get("key") == b"old"
+
+
+@pytest.mark.parametrize("host_notices", [True, False])
+def test_no_process_of_a_replaced_shared_node_evicts_the_successor(instance, host_notices):
+    with instance("old", shared=True) as host, instance("old", shared=True) as attached, instance("new") as new:
+        if host_notices:
+            with pytest.raises(Unavailable, match=FENCED):
+                attached.client.get("key")
+        else:
+            host._run._hosted.crash()
+            host.close()
+        wait_until("the attached node to fail", lambda: has_failed(attached))
+        with pytest.raises(Fenced):
+            instance("old", shared=True).start()
+        assert new.client.set("key", "new")
+    if not host_notices:  # a failed node keeps its directory locked until its process exits
+        with instance("old", shared=True) as restarted:
+            assert restarted.client.get("key") == b"new"
+
+
+def test_a_shared_node_that_was_not_replaced_passes_to_another_process(instance):
+    with instance("data", shared=True) as host, instance("data", shared=True) as attached:
+        attached.client.incr("count")
+        host.close()
+        assert attached.client.within(DEADLINE_SECONDS).get("count") == b"1"
+        assert attached.client.incr("count") == 2
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_node_starts_with_a_store_that_is_slower_than_its_usual_probes(instance, monkeypatch, shared):
+    confirm = LogUploader._confirm
+
+    def confirm_late(*arguments):
+        asyncio.get_running_loop().call_later(1.2 * PROBE_SECONDS, confirm, *arguments)
+
+    monkeypatch.setattr(LogUploader, "_confirm", confirm_late)
+    with instance("data", shared=shared) as node:
+        assert node.client.ping()
+
+
+def test_what_would_bypass_the_store_is_refused(instance):
+    with instance("data") as node:
+        index = node.status().configuration
+        for request in (
+            ("RAFTKV.CHANGE", index, "add", f"n2={instance('n2')._settings.peer}"),
+            ("RAFTKV.SHARD", "ENABLE"),
+        ):
+            with pytest.raises(ReplyError, match="take_over"):
+                node.client.execute(*request)
+        with pytest.raises(InvalidRequest, match="take_over"):
+            node.client.writing("leader").set("key", "early")
+        assert node.client.get("key") is None
