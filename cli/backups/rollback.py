@@ -71,7 +71,7 @@ def rollback(
             plan.commit(new_passphrase, time.time_ns() // 1_000, progress)
     print_line(f"rolled back {location}")
     _print_next_steps(plan, location, backup_key_file)
-    _check_settled(location)
+    _check_settled(location, passphrase)
 
 
 def _check_owner(location: Location) -> None:
@@ -102,7 +102,10 @@ def _print_plan(plan: Rollback, key_file: Path | None) -> None:
         part = "the later writes in " if log is replay.log else ""
         print_line(f"  {part}{log.name} ({localized(described(log))})")
     print_line("Nothing is deleted now, but the program goes on deleting old backups, as backup_keep says.")
-    print_line("Stop the program first. If it writes on, the backup forks.")
+    if plan.fences:
+        print_line("A running instance will be fenced. Keep the program from starting again until this has ended.")
+    else:
+        print_line("Stop the program first. If it writes on, the backup forks.")
 
 
 def _confirm() -> None:
@@ -114,17 +117,18 @@ def _confirm() -> None:
 
 def _print_next_steps(plan: Rollback, location: Location, key_file: Path | None) -> None:
     print_line("Start the program with an empty data directory and restore_if_empty, or run `raftkv backup restore`.")
-    print_line("A node that keeps its old data directory would fork the backup.")
+    if not plan.fences:
+        print_line("A node that keeps its old data directory would fork the backup.")
     print_line("To undo the rollback, run:" if len(plan.ends) == 1 else "To choose again, run one of:")
     key = "" if key_file is None else f" --key-file {shell_word(key_file)}"
     for end in plan.ends:
         print_line(f"  raftkv backup rollback {location.as_argument()} --log {end.name}{key}")
 
 
-def _check_settled(location: Location) -> None:
+def _check_settled(location: Location, passphrase: bytes | None) -> None:
     from raftkv.continuous.catalog import Catalog
 
     try:
-        Catalog(location, None).choose()
+        Catalog(location, passphrase).choose()
     except BackupError as error:
         raise BackupError(f"the rollback is complete, but a restore would fail now: {error}") from error
