@@ -1,17 +1,20 @@
 """The steps of a takeover, on a location in memory."""
 
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from raftkv.backup.archive import no_progress
+from raftkv.backup.location import locate
+from raftkv.continuous.automatic import find_newest
 from raftkv.continuous.claims import check_claim, claim_above, list_claims, write_claim
 from raftkv.continuous.replay import header_of
 from raftkv.continuous.takeover import Takeover
 from raftkv.errors import BackupError, Fenced
 from tests.continuous.model import Cluster
-from tests.kv.driver import empty_store
+from tests.kv.driver import Driver, empty_store
 
 
 class Claimant(Cluster):
@@ -75,3 +78,16 @@ def test_a_late_piece_of_a_deleted_log_is_no_fork():
         del old.bucket.files[path]
     old.pieces(1)
     assert old.bucket.restored() == new.state
+
+
+def test_the_recording_with_claims_is_restored():
+    """Release 0.9.0 wrote it. The fenced instance uploaded a late piece. Never record it again."""
+    root = locate(str(Path(__file__).parent / "format-1-claims"))
+    replay, store = find_newest(root, None, "raftkv", pytest.fail), empty_store()
+    replay.load(store)
+    assert Driver(store).read("LRANGE runs 0 -1") == [b"first", b"second"]
+    assert replay.log.claim() == list_claims(root)[-1]
+    [ancestor] = replay.log.ancestors
+    fenced = replay.catalog.logs[ancestor.log]
+    assert fenced.has_grown_since(ancestor)
+    assert fenced.read(fenced.newest()).claim == ancestor.fence < replay.log.claim()
