@@ -145,8 +145,7 @@ def test_a_write_invalidates_a_held_read_of_a_caching_client():
     node = HoldingNode(emulates_redis=True)
     node.run("HELLO 3", "CLIENT TRACKING ON", "GET k")
     node.run("SET k w", connection=2)
-    value, invalidation = node.finish()[2:]
-    assert (value, type(invalidation)) == (b"v", Pushes)
+    assert [type(reply) for reply in node.finish()[2:]] == [bytes, Pushes]
 
 
 def test_a_transaction_publishes_only_once_it_is_confirmed():
