@@ -196,7 +196,10 @@ class Keys:
                 raise OtherKey("it is encrypted; give its key with --key-file")
             return payload
         if salt == _NO_SALT:  # anybody who can write to the location could have added it
-            raise OtherKey("a key was given, but it is not encrypted; omit the key to accept that")
+            raise OtherKey(
+                "a key was given, but it is not encrypted; omit the key to accept that, or encrypt the state with "
+                "`raftkv backup rollback --new-key-file`"
+            )
         try:
             return self._cipher(self._passphrase, salt).decrypt(number, payload)
         except BackupError:

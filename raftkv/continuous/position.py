@@ -76,7 +76,7 @@ class BackupPosition:
             if not gap:
                 self._count_chain()
                 return False
-            if began.tip is not None and began.tip.last < self.backup_index:  # that backup does not need these pieces
+            if began.tip is not None and began.tip.last <= self.backup_index:  # that backup does not need these pieces
                 return False
             if self.is_based:
                 self._forget()

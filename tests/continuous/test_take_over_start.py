@@ -8,6 +8,7 @@ import pytest
 from raftkv.errors import InvalidSettings, RaftkvError
 from tests.backup.restored_nodes import run
 from tests.continuous.nodes import logging_node, wait_for_backup
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
@@ -85,6 +86,25 @@ def test_a_start_continues_after_a_failure_at_any_move(tmp_path, backups, monkey
             count_run(data, backups)
     assert count_run(data, backups) == 2
     assert [*data.glob(".before-take-over-*/state")]
+
+
+def test_the_programs_own_files_stay_in_the_directory(tmp_path, backups):
+    count_run(tmp_path / "data", backups)
+    (tmp_path / "data/notes.txt").write_text("mine")
+    assert count_run(tmp_path / "data", backups) == 2
+    assert (tmp_path / "data/notes.txt").read_text() == "mine"
+
+
+@pytest.mark.parametrize("interval_ms", [20, 3_600_000], ids=["while it runs", "as it stops"])
+def test_an_emptied_location_is_filled_again(tmp_path, backups, interval_ms):
+    with instance(tmp_path / "first", backups, backup_log_ms=interval_ms) as node:
+        node.client.incr("runs")
+        wait_until("the first backup", lambda: node.status().report.last_backup_ms)
+        for number, path in enumerate([*backups.iterdir()]):
+            path.rename(tmp_path / f"deleted-{number}")
+        if interval_ms == 20:
+            wait_until("a new piece", lambda: [*backups.glob("*/*/*")])
+    assert count_run(tmp_path / "second", backups) == 2
 
 
 def test_a_rollback_fences_the_running_instance(tmp_path, backups):

@@ -8,10 +8,11 @@ from tests.mutants.mutant import BASELINE_EXAMPLES, Finding
 
 @dataclass(frozen=True)
 class Lives:
-    """Runs seeds of the class `life` until one breaks `rule`."""
+    """Runs seeds of the class `life` until one breaks `rule`. Beginning at `first` only saves time."""
 
     life: type
     rule: str
+    first: int = 0
     name: str = "backup simulation"
 
     @property
@@ -20,11 +21,11 @@ class Lives:
 
     def find(self, max_examples):
         unexpected = None
-        for seed in range(max_examples):
+        for number in range(max_examples):
             try:
-                self.life(seed).run()
+                self.life(self.first + number).run()
             except Violation as violation:
-                found = Finding(violation.rule, seed + 1, str(violation).splitlines()[0])
+                found = Finding(violation.rule, number + 1, str(violation).splitlines()[0])
                 if self.expects(found.rule):
                     return found
                 unexpected = unexpected or found

@@ -10,7 +10,6 @@ Invariants:
 
 from __future__ import annotations
 
-import os
 import re
 import secrets
 import shutil
@@ -20,16 +19,18 @@ from typing import Final
 from raftkv.continuous.catalog import short_id
 from raftkv.continuous.replay import Replay
 from raftkv.errors import InvalidSettings
+from raftkv.server.startup.moving import is_node_data
 from raftkv.storage.disk import OsDisk, replace_file, sync_directory
 from raftkv.storage.identity import load_identity
-from raftkv.storage.restore_marks import AUTOMATIC_STAGING, TAKE_OVER_PATH
-from raftkv.storage.wal.wal import LOCK_PATH, Wal, WalSettings
+from raftkv.storage.restore_marks import DESCENT_PATH, REFUSED_PATH, TAKE_OVER_PATH
+from raftkv.storage.wal.wal import Wal, WalSettings
 
 PREVIOUS: Final = ".previous"
 BEFORE_TAKE_OVER: Final = ".before-take-over-"
 _CLAIM_PATH: Final = ".claim"
 _MOVING: Final = ".moving"
 """The prefix of such a subdirectory while it is being filled."""
+_OTHER_DATA: Final = (DESCENT_PATH, REFUSED_PATH)
 _ACKNOWLEDGED: Final = re.compile(r"([0-9]{20}) (\S+)\n")
 
 
@@ -106,8 +107,8 @@ class EarlierData:
             replace_file(self._disk, TAKE_OVER_PATH, b"")
 
     def _names(self) -> list[str]:
-        names = set(os.listdir(self._root)) - {LOCK_PATH, "lost+found"}
-        return [name for name in names if not name.startswith((".", AUTOMATIC_STAGING))]
+        """Return the node's own entries. A program may keep other files in the directory."""
+        return [name for name in self._disk.list("") if is_node_data(name) or name in _OTHER_DATA]
 
     def _read(self, name: str) -> str:
         return (self._root / name).read_text("ascii", "replace") if self._disk.exists(name) else ""

@@ -202,6 +202,8 @@ class Life:
 
     def _wait_for_backup(self, instance):
         self.write(instance)
+        if self._loses_files and instance.serves:
+            instance.purge_history()
         ticket, writes = instance.uploader.request_confirmation(), writes_in(instance.disk.store)
         for _ in range(200):
             if instance.uploader.confirmed >= ticket:
