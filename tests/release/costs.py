@@ -73,6 +73,8 @@ def compare(old, new, measure=measure_round):
     rounds = []
     while True:
         rounds.append(measure([old, new] if len(rounds) % 2 else [new, old]))
+        ratios = (f"{workload} {used[new] / used[old]:.2f}" for workload, used in rounds[-1].items())
+        click.echo(f"round {len(rounds)}: {', '.join(ratios)}")
         if len(rounds) < MIN_ROUNDS:
             continue
         estimates = {
