@@ -1,6 +1,7 @@
 """`python -m tests.release`, which `make release-check` runs once the tests' programs are installed."""
 
 import math
+import os
 import signal
 import sys
 import time
@@ -30,6 +31,7 @@ def main(minutes, only):
             signal.signal(number, signal.default_int_handler)
     check = ReleaseCheck(ROOT)
     jobs = select(all_jobs(), only.split())
+    os.environ.pop("RAFTKV_VECTORS", None)  # its job sets it; elsewhere, raftkv would warn of an unknown setting
     deadline = time.monotonic() + 60 * minutes
     check.run(jobs, lambda: time.monotonic() < deadline)
     sys.exit(0 if check.report(jobs, "selected jobs" if only else "jobs") else 1)

@@ -83,6 +83,7 @@ if __name__ == "__main__":
     if choice not in choices:
         sys.exit(f"name the releases: {', '.join(choices)}")
     os.environ.pop("STRICT_SKIPS", None)  # expected_failures.toml skips tests for reasons that no release lists
+    os.environ.pop("RAFTKV_VECTORS", None)  # raftkv would warn of an unknown setting
     try:
         failed = [name for name in choices[choice] if not passes(name, rest)]
     except HistoryMissing as error:
