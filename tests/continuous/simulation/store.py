@@ -38,6 +38,8 @@ class Store(Bucket):
     def request(self, kind, path, effect, tear=None):
         rng = self._rng
         fault = rng.choice(self.faults) if rng.random() < self.fault_rate else None
+        if self.fault_rate and "hang" in self.faults and path.endswith("data.bin") and rng.random() < 0.3:
+            fault = "hang"  # these long requests are too few for the common rate
         self.counts[fault or "answered"] += 1
         self._travel(fault)
         if fault == "error" or self.refuses(kind, path) or (kind == "delete" and not self.may_delete):
