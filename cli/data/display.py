@@ -20,12 +20,5 @@ def text_lines(record: Record, *, with_key: bool) -> Iterator[bytes]:
 
 
 def _with_typed_keys(rows: Sequence[Element]) -> Sequence[Element]:
-    """If a dict has keys that are not strings, write all its keys as Python does, which distinguishes 1 from '1'."""
-    keys = [typed_key(row[0]) for row in rows]
-    if not any(keys):
-        return rows
-    return [(key.encode() if key else _as_literal(row[0]), *row[1:]) for key, row in zip(keys, rows, strict=True)]
-
-
-def _as_literal(field: bytes) -> bytes:
-    return repr(field.decode()).encode() if is_plain(field) else field
+    """Write the keys of a dict that are not strings as Python does."""
+    return [(key.encode() if (key := typed_key(row[0])) else row[0], *row[1:]) for row in rows]

@@ -50,6 +50,17 @@ async def test_a_reader_dismisses_the_newcomers_and_a_writer_does_not():
 
 
 @in_a_loop
+async def test_a_rerun_that_loses_again_or_no_longer_writes_lets_others_go_on():
+    first, *_ = everyone = [contender(*items) for items in ([A], [A], [A], [])]
+    reads = [asyncio.create_task(read(each, A)) for each in everyone]
+    await are_done()
+    first.dismiss_newcomers()
+    assert await are_done(*reads) == [True, False, False, True]
+    first.leave_all(set())
+    assert all(await are_done(*reads))
+
+
+@in_a_loop
 async def test_opposite_orders_do_not_deadlock():
     one, other = contender(A, B), contender(A, B)
     await read(one, A)

@@ -67,10 +67,13 @@ def test_a_restore_replays_a_commit_and_not_its_conflict(tmp_path):
 
 def test_keys_that_are_not_strings_are_shown_as_in_python(node):
     items, keys = ReplicatedDict(node, "typed"), [1, UUID(int=5), (2, "é\x1b")]
-    items.update(dict.fromkeys([*keys, "1"], 0))
+    items.update(dict.fromkeys([*keys, "text"], 0))
     items.modify(1, abs)
     node.client.hset("typed", b"\xffother", 0)
-    assert set(run(node, "get", "typed").splitlines()) == {f"{key!r}\t0" for key in [*keys, "1"]} | {'"\\xffother"\t0'}
+    assert set(run(node, "get", "typed").splitlines()) == {f"{key!r}\t0" for key in keys} | {
+        "text\t0",
+        '"\\xffother"\t0',
+    }
     history = run(node, "history", "--key", "typed", "--values")
     assert all(f'{key!r},"0"' in history for key in keys)
     assert '"field":1,' in history

@@ -47,6 +47,9 @@ def _reads_of_items(seen: Mapping[Args, Any], write: Args) -> list[Args]:
     names = write[_NAMES[command]]
     if command in (b"SADD", b"SREM"):
         return [(b"SMEMBERS", key), (b"SCARD", key), *[(b"SISMEMBER", key, name) for name in names]]
+    if command == b"HSET":  # storing the same value again causes no conflict
+        pairs = zip(names, write[3::2], strict=False)
+        names = tuple(name for name, value in pairs if seen.get((b"HGET", key, name)) != value)
     expiries: list[Args] = [(b"HPEXPIRETIME", key, b"FIELDS", b"1", name) for name in names]
     if command in (b"HPEXPIRE", b"HPERSIST"):
         return expiries

@@ -77,9 +77,7 @@ async def async_generator(t):
     yield t.incr("n")
 
 
-@pytest.mark.parametrize(
-    "work", [coroutine, generator, async_generator, lambda t: coroutine([t]), lambda t: generator(t.incr("n"))]
-)
+@pytest.mark.parametrize("work", [coroutine, generator, async_generator, lambda t: coroutine([t])])
 def test_a_function_whose_body_has_not_run_is_refused(client, work):
     with pytest.raises(InvalidArguments, match="has not run"):
         client.transact(work)
@@ -103,3 +101,4 @@ def test_a_function_that_has_run_may_return_a_generator(client):
 
     assert [*client.transact(lambda t: receipts(ReplicatedCounter(client, "n").using(t).add()))] == [1]
     assert [*client.transact(lambda t: (letter for letter in "a"))] == ["a"]
+    assert [*client.transact(lambda t: receipts(0))] == [0]
