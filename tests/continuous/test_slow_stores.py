@@ -54,6 +54,7 @@ def test_a_signal_ends_a_last_upload_that_would_go_on(tmp_path, monkeypatch, sha
             with pytest.raises(KeyboardInterrupt):
                 node.close()
             wait_until("the error", lambda: "backup_log_incomplete" in [event["event"] for event in events])
+            assert "backup_log_slow" in [event["event"] for event in events]
             run.end_runs(one for one in started if one._closed)
     finally:
         released.set()

@@ -5,7 +5,9 @@ import random
 import pytest
 
 from raftkv.admin.backups.listing import list_backups
+from raftkv.admin.backups.periods import restorable_periods
 from raftkv.admin.backups.rollback import Rollback
+from raftkv.continuous.catalog import Catalog
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place, Time
 from tests.backup.restored_nodes import run
@@ -136,3 +138,14 @@ def test_a_day_takes_fewer_than_300_requests_and_only_reads(s3, per_period):
     assert listing["restore"][0]["index"] == cluster.state[0]
     assert len(methods) < 300
     assert set(methods) <= {"GET", "HEAD"}
+
+
+def test_a_period_never_ends_before_it_begins():
+    cluster = Cluster()
+    cluster.bucket.now_ms += 20_000
+    cluster.back_up()
+    cluster.write(-20_000)  # like the no-op of a run that only reads, it leaves the log's clock as it is
+    cluster.upload()
+    [period] = restorable_periods(Catalog(cluster.bucket.root, None).logs[cluster.log])
+    assert period.start.index < period.end.index
+    assert period.start.time_ms == period.end.time_ms

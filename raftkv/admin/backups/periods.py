@@ -92,7 +92,8 @@ def _period_of(log: Log, chain: _Chain) -> Period | None:
     starts = _marks_in(log, timed[0]) if chain.base is None else [_mark_of(chain.base)]
     for piece in reversed(timed):
         if starts and (marks := _marks_in(log, piece)):
-            return Period(starts[0], max(starts[0], marks[-1]))
+            start, end = starts[0], max(starts[0], marks[-1])
+            return Period(start, Mark(end.index, max(start.time_ms, end.time_ms)))  # a no-op has the last write's time
     return None
 
 
