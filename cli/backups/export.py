@@ -51,7 +51,8 @@ def export(
 
     \b
     Example:
-      raftkv backup export s3://backups/app --at 2h --match prices | raftkv import - --replace
+      raftkv backup export s3://backups/app --at 2h --match prices |
+        raftkv import - --replace
     """
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.admin.backups.export import BackupCopy

@@ -79,7 +79,7 @@ class Point(Struct, frozen=True, array_like=True):
     digest: bytes
 
 
-class Content(Struct, frozen=True, array_like=True, omit_defaults=True):
+class Content(Struct, frozen=True, array_like=True):
     """The `records` that follow the state `start`. `offset_ms` is the wall clock minus the log's clock."""
 
     start: Point
@@ -220,7 +220,8 @@ class PieceCodec:
 
     def encode(self, piece: Piece, content: Content) -> bytes:
         """Return the file of `piece`."""
-        body = msgspec.msgpack.encode((f"{self._log_name}/{piece}", content))
+        fields = content if content.claim else (content.start, content.offset_ms, content.records)
+        body = msgspec.msgpack.encode((f"{self._log_name}/{piece}", fields))
         return framed(*self._keys.encrypt(zlib.compress(body, 1)))
 
     def decode(self, piece: Piece, data: bytes) -> Content:
