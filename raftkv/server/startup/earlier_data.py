@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import re
 import secrets
-import shutil
 from contextlib import closing, suppress
 from typing import Final
 
@@ -20,7 +19,7 @@ from raftkv.continuous.catalog import short_id
 from raftkv.continuous.replay import Replay
 from raftkv.errors import InvalidSettings
 from raftkv.server.startup.moving import is_node_data
-from raftkv.storage.disk import OsDisk, replace_file, sync_directory
+from raftkv.storage.disk import OsDisk, read_file, replace_file, sync_directory
 from raftkv.storage.identity import load_identity
 from raftkv.storage.restore_marks import DESCENT_PATH, REFUSED_PATH, TAKE_OVER_PATH
 from raftkv.storage.wal.wal import Wal, WalSettings
@@ -30,6 +29,7 @@ BEFORE_TAKE_OVER: Final = ".before-take-over-"
 _CLAIM_PATH: Final = ".claim"
 _MOVING: Final = ".moving"
 """The prefix of such a subdirectory while it is being filled."""
+_MAX_BYTES: Final = 4096
 _OTHER_DATA: Final = (DESCENT_PATH, REFUSED_PATH)
 _ACKNOWLEDGED: Final = re.compile(r"([0-9]{20}) (\S+)\n")
 
@@ -85,7 +85,8 @@ class EarlierData:
         """Empty the directory for the restored state."""
         if self._names():
             name = f"{BEFORE_TAKE_OVER}{secrets.token_hex(4)}" if self.has_unmarked_data else PREVIOUS
-            shutil.rmtree(self._root / name, ignore_errors=True)
+            if self._disk.exists(name):
+                self._disk.remove_tree(name)
             (self._root / f"{_MOVING}{name}").mkdir(0o700)
             self.finish_moving()
 
@@ -111,7 +112,7 @@ class EarlierData:
         return [name for name in self._disk.list("") if is_node_data(name) or name in _OTHER_DATA]
 
     def _read(self, name: str) -> str:
-        return (self._root / name).read_text("ascii", "replace") if self._disk.exists(name) else ""
+        return read_file(self._disk, name, _MAX_BYTES).decode(errors="replace") if self._disk.exists(name) else ""
 
 
 def _reaches(replay: Replay, log: str, index: int) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from functools import partial
 
 from raftkv.backup.manifest import Source
@@ -23,7 +22,7 @@ class ReplacingRestore(AutomaticRestore):
         earlier.finish_moving()
         if self._disk.exists(TAKE_OVER_PATH):
             for staging in self._disk.root.glob(f"{AUTOMATIC_STAGING}*"):
-                shutil.rmtree(staging)
+                self._disk.remove_tree(staging.name)
         else:
             earlier.has_unmarked_data = not self.prepare()
         takes_over = self._settings.take_over
