@@ -7,7 +7,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
-from raftkv.backup.location import existing, locate, no_warning
+from raftkv.backup.location import Location, existing, locate, no_warning
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
 from raftkv.codec.origin import Origin
@@ -28,7 +28,10 @@ class Destination(Struct, frozen=True):
         self, warn: Callable[[str], None] = no_warning, on_progress: Callable[[], None] = lambda: None
     ) -> BackupSet:
         """Return the backups, in this process. The arguments and errors are those of `locate`."""
-        location = locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress)
+        return self.at(locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress))
+
+    def at(self, location: Location) -> BackupSet:
+        """Like `open`, if `where` is open already."""
         if self.must_exist:
             location = existing(location)
         return BackupSet(location, self.cluster_name, self.cluster_id, self.origin)

@@ -17,7 +17,7 @@ from raftkv.threads import NodeThread
 THREADS = 8
 """OpenSSH begins to refuse connections when 10 log in at once."""
 _ITEMS_PER_THREAD: Final = 8
-"""Fewer do not repay a new connection."""
+"""Fewer do not repay a new connection. The threads of an S3 client share its connections."""
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
@@ -27,7 +27,7 @@ def in_parallel(
     location: Location, request: Callable[[Location, _Item], _Result], items: Sequence[_Item]
 ) -> Generator[_Result, None, None]:
     """Yield the result of `request` for each of `items`, in order. At most two for each thread wait in memory."""
-    threads = min(THREADS, len(items) // _ITEMS_PER_THREAD)
+    threads = min(THREADS, len(items) // (1 if str(location).startswith("s3://") else _ITEMS_PER_THREAD))
     if threads < 2:
         yield from (request(location, item) for item in items)
         return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from raftkv.backup.location import Location
 from raftkv.backup.manifest import Source
 from raftkv.continuous.replay import record_descent
 from raftkv.continuous.takeover import Takeover
@@ -16,6 +17,9 @@ from raftkv.storage.restore_marks import AUTOMATIC_STAGING, TAKE_OVER_PATH
 
 class ReplacingRestore(AutomaticRestore):
     """A start that fails leaves the earlier data where it was."""
+
+    location: Location | None = None
+    """The destination of a takeover, which the node goes on using."""
 
     async def replace(self, earlier: EarlierData) -> str:
         """Fill the directory, and return the node's claim, which is empty without `take_over`."""
@@ -38,6 +42,7 @@ class ReplacingRestore(AutomaticRestore):
 
     def _take_over(self, earlier: EarlierData) -> tuple[Source | None, str]:
         settings, location = self._settings, self._locate()
+        self.location = location
         held = earlier.last_claim() if settings.keeps_claim else ""
         takeover = Takeover(location, settings.backup_key, settings.cluster_name, self._warn, earlier, held)
 
