@@ -27,6 +27,8 @@ def log_at(logs: Mapping[str, Log], log: Log, moment: Moment, warn: Callable[[st
         return [log, *(parent for ancestor, parent in line if moment.index < ancestor.restored_us)][-1]
     while line and not _had_begun(log, *line[0], moment.ms):
         log = line.pop(0)[1]
+    if log.ancestors and log.ancestors[0].log not in logs and moment.ms < _restored_ms(log.ancestors[0]):
+        warn(f"the run of that time has been deleted, and {log.name} began later, perhaps with another state")
     for _, earlier in line:
         if _end_ms(earlier) > moment.ms + _TOLERANCE_MS:
             warn(f"the earlier log {earlier.name} also reaches that time, so a clock was wrong; --log selects it")

@@ -2,6 +2,8 @@
 
 import pytest
 
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.times import log_at
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place, Time
 from tests.continuous.model import Cluster, heir_of
@@ -70,3 +72,12 @@ def test_ancestors_are_kept_without_restore_if_empty():
     first = running(Cluster())
     heir_of(first).back_up(keep=1)
     assert first.bucket.restored(log=first.log) == first.state
+
+
+def test_a_time_in_a_deleted_run_gives_a_warning():
+    first, warnings = running(Cluster()), []
+    ended_ms = first.bucket.now_ms
+    heir = running(heir_of(first, Place(2)), keep_in_line=1)
+    logs = Catalog(heir.bucket.root, None).logs
+    assert log_at(logs, logs[heir.log], Time(ended_ms), warnings.append).name == heir.log
+    assert "deleted" in warnings[0]

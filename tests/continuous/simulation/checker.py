@@ -152,7 +152,7 @@ class Checker:
             index = self._backups[name].index + 1
             if short_id(name) not in with_gaps and (short_id(name), index) in self._uploaded:
                 try:
-                    self.restore(Place(index))
+                    self.restore(Place(index), log=max(log for log in self.logs() if short_id(log) == short_id(name)))
                 except BackupError as error:
                     raise Violation("retention", f"{name} has lost its pieces: {error}") from None
 
