@@ -1,13 +1,22 @@
 """The order in which transactions get an item, and a connection."""
 
 import asyncio
+import math
 from functools import wraps
 
+import pytest
+
+from raftkv.client import item_queues
 from raftkv.client.item_queues import Contender, _all_queues
 from raftkv.client.permits import Permits
 from tests.waiting import DEADLINE_SECONDS
 
 A, B = (b"GET", b"a"), (b"GET", b"b")
+
+
+@pytest.fixture(autouse=True)
+def _only_a_test_makes_a_function_stall(monkeypatch):
+    monkeypatch.setattr(item_queues, "MAX_STALL_S", DEADLINE_SECONDS)
 
 
 def in_a_loop(test):
@@ -70,6 +79,20 @@ async def test_opposite_orders_do_not_deadlock():
     other.leave_all({A, B})
     assert await are_done(*reads) == [True, True]
     one.leave_all({A, B})
+
+
+@in_a_loop
+async def test_a_stalled_function_is_evicted_from_all_queues_and_never_queues_again():
+    stalled, second, third = everyone = [contender(A, B) for _ in range(3)]
+    await read(stalled, B)
+    reads = [asyncio.create_task(read(each, A)) for each in everyone]
+    assert await are_done(*reads) == [True, False, False]
+    stalled.progress_s = -math.inf
+    second.leave_all({A})
+    assert await are_done(*reads) == [True, True, True]
+    await read(stalled, A)
+    assert not stalled.has_joined
+    third.leave_all({A})
 
 
 @in_a_loop

@@ -1,6 +1,7 @@
 """Many transactions of one process share few connections, and queue for an item that they compete for."""
 
 import asyncio
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,10 +9,17 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedQueue, aio
+from raftkv.client import item_queues
 from raftkv.client.item_queues import _all_queues
 from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def no_evictions(monkeypatch):
+    """On a busy machine, any function can stall."""
+    monkeypatch.setattr(item_queues, "MAX_STALL_S", DEADLINE_SECONDS)
 
 
 def in_threads(count, call):
@@ -78,6 +86,7 @@ def from_a_watched_key(client, t):
     return number
 
 
+@pytest.mark.usefixtures("no_evictions")
 @pytest.mark.parametrize(("draw", "watch"), [(from_a_counter, ()), (from_a_queue, ()), (from_a_watched_key, ("n",))])
 def test_threads_on_one_item_need_at_most_two_runs_on_average(client, draw, watch):
     orders, runs = ReplicatedDict(client, "orders"), []
@@ -93,6 +102,7 @@ def test_threads_on_one_item_need_at_most_two_runs_on_average(client, draw, watc
     assert not _all_queues()
 
 
+@pytest.mark.usefixtures("no_evictions")
 def test_asyncio_tasks_on_one_item_need_at_most_two_runs_on_average(node, client):
     runs = []
 
@@ -105,6 +115,42 @@ def test_asyncio_tasks_on_one_item_need_at_most_two_runs_on_average(node, client
 
     assert sorted(asyncio.run(main())) == [*range(1, 51)]
     assert len(runs) <= 2 * 50
+
+
+@pytest.mark.parametrize(("draw", "watch"), [(from_a_counter, ()), (from_a_watched_key, ("n",))])
+def test_a_rerun_may_wait_for_a_thread_that_needs_its_item(client, draw, watch):
+    """The same happens if the function takes a lock, whose holder calls `transact`."""
+    runs = []
+
+    def other_call():
+        return client.transact(lambda t: draw(client, t), *watch, timeout=4 * DEADLINE_SECONDS)
+
+    def work(t):
+        runs.append(draw(client, t))
+        if len(runs) <= 3:
+            pool.submit(other_call).result(DEADLINE_SECONDS)
+
+    with ThreadPoolExecutor(1) as pool:
+        client.transact(work, *watch, timeout=4 * DEADLINE_SECONDS)
+    assert (len(runs), client.get("n")) == (4, b"4")
+    assert not _all_queues()
+
+
+def test_a_chain_of_tasks_that_transactions_start_may_exceed_the_recursion_limit(node):
+    length, tasks = sys.getrecursionlimit(), []
+
+    async def step(t):
+        if len(tasks) < length:
+            tasks.append(asyncio.create_task(node.async_client.transact(step, timeout=DEADLINE_SECONDS)))
+        await asyncio.sleep(0)  # so the next call begins before this one ends
+
+    async def main():
+        await node.async_client.transact(step)
+        for task in tasks:
+            await task
+
+    asyncio.run(main())
+    assert len(tasks) == length
 
 
 def test_reruns_that_only_read_a_shared_item_stay_concurrent(client):
