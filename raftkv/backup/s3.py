@@ -105,7 +105,8 @@ class S3Directory(RemoteDirectory):
     def create(self, name: str) -> AbstractContextManager[BinaryIO]:
         acl = self._system.s3_additional_kwargs.get("acl")  # s3fs's files accept this spelling too
         options = {"ACL": acl} if acl else {}
-        return cast(BinaryIO, S3Writer(self._requests, self._prefix + name, self._system.default_block_size, options))
+        part_bytes = int(self._system.default_block_size)  # the user's configuration may hold a float, such as 64e6
+        return cast(BinaryIO, S3Writer(self._requests, self._prefix + name, part_bytes, options))
 
     def delete(self, name: str) -> None:
         with suppress(FileNotFoundError), self._confirming_404(name):

@@ -3,6 +3,7 @@
 import gc
 import random
 
+import fsspec
 import pytest
 
 from raftkv.backup import urls
@@ -74,3 +75,10 @@ def test_a_bucket_may_have_a_tenant(s3, large, monkeypatch):
     monkeypatch.setattr("raftkv_bench.systems.s3_server.BUCKET", "tenant:backups")
     Backup(backed_up("s3://tenant:backups/monday", large)).verify()
     assert sorted(s3.objects) == ["monday/data.bin", "monday/manifest.json"]
+
+
+def test_the_configured_block_size_may_be_a_float(s3, monkeypatch):
+    """JSON reads 64e6 as one."""
+    monkeypatch.setitem(fsspec.config.conf, "s3", {"default_block_size": 64e6})
+    locate("s3://backups/monday").put("file", b"data")
+    assert s3.objects == {"monday/file": b"data"}
