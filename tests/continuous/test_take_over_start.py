@@ -1,11 +1,14 @@
 """Real nodes with `take_over`: what a start does with the predecessor, and with the data in its own directory."""
 
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
 
+from raftkv.embedded.node import _DefaultAddress
 from raftkv.errors import InvalidSettings, RaftkvError
+from raftkv.net.loopback import HOST
 from tests.backup.restored_nodes import run
 from tests.continuous.nodes import logging_node, wait_for_backup
 from tests.waiting import wait_until
@@ -116,6 +119,13 @@ def test_a_rollback_fences_the_running_instance(tmp_path, backups):
         with pytest.raises(RaftkvError, match="fenced"):
             node.client.incr("runs")
     assert count_run(tmp_path / "next", backups) == 2
+
+
+def test_a_restart_moves_off_a_default_peer_port_that_is_in_use(tmp_path, backups):
+    count_run(tmp_path / "data", backups)
+    with socket.create_server((HOST, 0)) as other:
+        default = _DefaultAddress(f"{HOST}:{other.getsockname()[1]}")
+        assert count_run(tmp_path / "data", backups, peer=default) == 2
 
 
 @pytest.mark.parametrize("settings", [{"restore_if_empty": False}, {"backup_to": "memory://a"}])

@@ -58,6 +58,8 @@ def _was_always_alone(settings: NodeSettings, disk: Disk) -> bool:
 
 
 async def _are_taken(settings: NodeSettings, stop: asyncio.Event) -> bool:
+    if settings.take_over and not is_free(settings.peer.port):  # it does not listen for a cluster
+        return True
     try:
         caller = await listen_for_cluster(settings, listen_seconds(settings), stop)
     except CannotListen:
