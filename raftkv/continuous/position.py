@@ -6,6 +6,7 @@ Invariants:
 
 - An uploaded piece counts only once a verified full backup, or the empty state, is known to lead to its chain.
 - The result of a request is discarded if files were found missing after the request began.
+- Nothing counts while the log is known to be missing from listings, because a restore would not find it.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ class BackupPosition:
         gap: why it does not, according to the last audit; otherwise empty.
         backup_index: the entry of the last full backup that this node has verified.
         vanished: the last piece in a destination that has since disappeared.
+        is_unlisted: whether the last check found that a listing does not show the log.
     """
 
     def __init__(self) -> None:
@@ -44,7 +46,7 @@ class BackupPosition:
         self._unverified: deque[str] = deque(maxlen=_MAX_UNVERIFIED)
         self.mark = Mark()
         self.index = self.backup_index = 0
-        self.is_based = False
+        self.is_based = self.is_unlisted = False
         self.gap = ""
         self.vanished: Piece | None = None
 
@@ -71,7 +73,7 @@ class BackupPosition:
     def audited(self, began: Mark, gap: str, base: str) -> bool:
         """An audit has found that the full backup `base` leads to the tip, or a `gap`. Return whether that gap is new."""
         with self._lock:
-            if not self._is_current(began) or base in self._unverified:
+            if not self._is_current(began) or base in self._unverified or self.is_unlisted:
                 return False
             if not gap:
                 self._count_chain()
@@ -93,7 +95,7 @@ class BackupPosition:
         """The full backup `name` of the entry `index` has been verified. A chain that began before it leads through it."""
         with self._lock:
             self._unverified.remove(name)
-            if began.losses == self.mark.losses:
+            if began.losses == self.mark.losses and not self.is_unlisted:
                 self.backup_index, self.index = index, max(self.index, index)
             if self._is_current(began):
                 self._count_chain()
@@ -115,11 +117,21 @@ class BackupPosition:
         with self._lock:
             self.vanished = None
 
+    def listing_checked(self, *, shows_log: bool) -> bool:
+        """A listing has shown the log, or not. Return whether it is newly missing."""
+        with self._lock:
+            is_new = not shows_log and not self.is_unlisted
+            self.is_unlisted = not shows_log
+            if is_new:
+                self._forget()
+                self.gap = ""  # a full backup would not help
+            return is_new
+
     def _is_current(self, began: Mark) -> bool:
         return (began.losses, began.chain) == (self.mark.losses, self.mark.chain)
 
     def _count_chain(self) -> None:
-        if self.mark.tip is not None:
+        if self.mark.tip is not None and not self.is_unlisted:
             self.is_based, self.gap = True, ""
             self.index = max(self.index, self.mark.tip.last)
 

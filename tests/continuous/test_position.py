@@ -47,3 +47,15 @@ def test_a_full_backup_counts_only_once_it_is_verified():
     assert position.index == 0
     position.backup_made(began, "backup", 25)
     assert position.index == 30
+
+
+def test_nothing_counts_and_no_full_backup_is_needed_until_a_listing_shows_the_log():
+    position = audited()
+    position.listing_checked(shows_log=False)
+    position.uploaded(SECOND, 1)
+    position.backup_made(position.backup_begun("backup"), "backup", 25)
+    position.audited(position.mark, "a piece is missing", "")
+    assert (position.index, position.gap) == (0, "")
+    position.listing_checked(shows_log=True)
+    position.audited(position.mark, "", "backup")
+    assert position.index == 30
