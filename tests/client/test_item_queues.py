@@ -82,17 +82,17 @@ async def test_opposite_orders_do_not_deadlock():
 
 
 @in_a_loop
-async def test_a_stalled_function_is_evicted_from_all_queues_and_never_queues_again():
-    stalled, second, third = everyone = [contender(A, B) for _ in range(3)]
+async def test_a_stalled_function_releases_all_waiters_and_never_queues_again():
+    stalled, second, *_ = everyone = [contender(A, B) for _ in range(4)]
     await read(stalled, B)
     reads = [asyncio.create_task(read(each, A)) for each in everyone]
-    assert await are_done(*reads) == [True, False, False]
+    assert await are_done(*reads) == [True, False, False, False]
     stalled.progress_s = -math.inf
     second.leave_all({A})
-    assert await are_done(*reads) == [True, True, True]
+    await are_done()
+    assert all(await are_done(*reads))
     await read(stalled, A)
     assert not stalled.has_joined
-    third.leave_all({A})
 
 
 @in_a_loop

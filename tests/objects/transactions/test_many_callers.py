@@ -1,6 +1,7 @@
 """Many transactions of one process share few connections, and queue for an item that they compete for."""
 
 import asyncio
+import math
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -134,6 +135,25 @@ def test_a_rerun_may_wait_for_a_thread_that_needs_its_item(client, draw, watch):
         client.transact(work, *watch, timeout=4 * DEADLINE_SECONDS)
     assert (len(runs), client.get("n")) == (4, b"4")
     assert not _all_queues()
+
+
+@pytest.mark.parametrize(("draw", "watch"), [(from_a_counter, ()), (from_a_watched_key, ("n",))])
+def test_waiting_for_the_cluster_is_no_stall(client, monkeypatch, draw, watch):
+    """Otherwise a burst of calls, which slows down all reads, would dissolve the queue that should end it."""
+    transactions, during_steps, drive = [], [], client._pool.drive
+
+    def observed(*arguments):
+        during_steps.append(transactions[-1]._contender.progress_s)
+        return drive(*arguments)
+
+    def work(t):
+        transactions.append(t)
+        monkeypatch.setattr(client._pool, "drive", observed)
+        draw(client, t)
+        assert t._contender.progress_s < math.inf
+
+    client.transact(work, *watch)
+    assert set(during_steps) == {math.inf}
 
 
 def test_a_chain_of_tasks_that_transactions_start_may_exceed_the_recursion_limit(node):
