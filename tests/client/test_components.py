@@ -190,7 +190,10 @@ def test_protocol_modules_import_no_io() -> None:
         "client.py",
         "dedicated.py",
         "direct.py",
+        "item_queues.py",
+        "permits.py",
         "pool.py",
         "portable.py",
+        "runs.py",
         "source.py",
     }
