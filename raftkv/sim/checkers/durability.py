@@ -44,6 +44,7 @@ class DurabilityChecker:
 
     def __init__(self) -> None:
         self._nodes: dict[NodeId, DurableNode] = {}
+        self._departed: set[NodeId] = set()
         self._votes: dict[tuple[NodeId, Incarnation, Term], NodeId] = {}
         self._acknowledged: dict[tuple[NodeId, Incarnation], tuple[Term, Index]] = {}
         self._leading: dict[NodeId, tuple[Term, Index, dict[NodeId, Index], Configuration]] = {}
@@ -52,8 +53,14 @@ class DurabilityChecker:
     def started(self, node: DurableNode) -> None:
         """Check that a restarted node still has the entries that it acknowledged."""
         self._nodes[node.name] = node
+        self._departed.discard(node.name)
         self._leading.pop(node.name, None)
         self._check_kept(node)
+
+    def left(self, node: DurableNode) -> None:
+        """Treat `node` as wiped, because its disk now belongs to another group. Its replies may still arrive."""
+        self._nodes.pop(node.name, None)
+        self._departed.add(node.name)
 
     def restored(self, node: DurableNode) -> None:
         """Forget the acknowledgements of `node`, whose directory was replaced by an old copy."""
@@ -179,7 +186,7 @@ class DurabilityChecker:
         deciding = (before, raft.configuration)
         voting = {voter for configuration in deciding for voter in (*configuration.voters, *configuration.outgoing)}
         known = [self._nodes[voter] for voter in sorted(voting) if voter in self._nodes]
-        if any(other.wiped or other.torn for other in known):
+        if voting & self._departed or any(other.wiped or other.torn for other in known):
             return
         holders = [other.name for other in known if self._holds(other.wal, index, term)]
         if not any(is_quorum(holders, configuration) for configuration in deciding):

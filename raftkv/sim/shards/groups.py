@@ -50,7 +50,7 @@ class GroupChecker(ClusterChecker):
 
     def left(self, node: CheckedNode) -> None:
         """Stop looking at the disk of a node that now belongs to another group."""
-        self._durability._nodes.pop(node.name, None)
+        self._durability.left(node)
         self.restored(node)  # it can return only as an old copy
 
     def has_admitted(self, node: SimNode) -> bool:
