@@ -65,12 +65,14 @@ def follow_parents(log: Log, tip: Piece, place: Place) -> Plan:
         if piece.after == 0:
             return Plan(None, pieces[::-1], place)
         if piece.parent == ROOT:
-            raise Break(
-                f"{log.location} has a gap up to entry {piece.after}, and no full backup covers it", piece.after
-            )
+            raise Break(_gap_before(piece, log), piece.after)
         if (parent := _parent_of(piece, older)) is None:
             raise Break(f"the piece that ends at entry {piece.after} is missing from {log.location}", piece.after)
         pieces.append(parent)
+
+
+def _gap_before(piece: Piece, log: Log) -> str:
+    return f"{log.location} has a gap up to entry {piece.after}, and no full backup covers it"
 
 
 def _parent_of(piece: Piece, older: Iterator[Piece]) -> Piece | None:
@@ -119,7 +121,7 @@ def _plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
             break
     base = max(log.bases, key=lambda base: _order_of(base, offset_ms), default=None)
     reached = max((0, 0) if tip is None else tip.order, (0, 0) if base is None else _order_of(base, offset_ms))
-    _check_skipped(skipped, reached, warn)
+    _check_skipped(log, skipped, reached, warn)
     if tip is not None and (base is None or _order_of(base, offset_ms) < tip.order):
         return follow_parents(log, tip, Place(tip.last))
     if base is None:
@@ -127,7 +129,9 @@ def _plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
     return _only(base) if tip is None else _plan_after(log, tip, base, reached[0] - tip.clock_ms, warn)
 
 
-def _check_skipped(skipped: dict[Piece, BackupError], reached: tuple[int, int], warn: Callable[[str], None]) -> None:
+def _check_skipped(
+    log: Log, skipped: dict[Piece, BackupError], reached: tuple[int, int], warn: Callable[[str], None]
+) -> None:
     """Raise unless each unusable piece beyond `reached` is torn, and follows that state directly."""
     for piece, error in skipped.items():
         if piece.order <= reached:
@@ -137,6 +141,8 @@ def _check_skipped(skipped: dict[Piece, BackupError], reached: tuple[int, int], 
         if not isinstance(error, TornPiece):
             raise Break(str(error), reached[1])
         if piece.after > reached[1]:
+            if piece.parent == ROOT:
+                raise Break(_gap_before(piece, log), reached[1])
             raise Break(f"{error}, and the piece before it is missing or damaged", reached[1])
         warn(f"{error}. Its upload was probably interrupted, so the log ends before it")
 

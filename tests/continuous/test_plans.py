@@ -77,6 +77,16 @@ def test_only_a_torn_last_piece_is_a_warning():
         cluster.bucket.restored()
 
 
+def test_a_torn_piece_after_a_gap_names_the_gap():
+    cluster = Cluster()
+    [before] = cluster.pieces(1)
+    cluster.write()
+    cluster.purge()
+    cluster.bucket.tear(cluster.upload())
+    with pytest.raises(BackupError, match=f"has a gap.*--at {before.last}"):
+        cluster.bucket.restored()
+
+
 def test_a_gap_is_an_error_until_a_full_backup_covers_it():
     cluster = Cluster()
     [before] = cluster.pieces(1)
