@@ -1,6 +1,7 @@
 """Retention deletes only this cluster's older scheduled backups, and only after a newer one has verified."""
 
 import shutil
+from tempfile import TemporaryDirectory
 
 import pytest
 from msgspec.structs import replace
@@ -33,6 +34,14 @@ def test_the_newest_backups_are_kept(tmp_path, url):
     ours(where).prune(sources[-1], keep=2)
     assert sorted(locate(where).names()) == [name_of(source) for source in sources[-2:]]
     assert ours(where).newest_ms(10_000) == 5000
+
+
+def test_a_new_backup_that_has_been_deleted_does_not_replace_an_older_one():
+    with TemporaryDirectory() as where:  # a mutant calls this test, without fixtures
+        oldest, older, newest = (add(where, second * 1000) for second in range(1, 4))
+        shutil.rmtree(f"{where}/{name_of(newest)}")
+        assert ours(where).prune(newest, keep=1) == [name_of(oldest)]
+        assert locate(where).names() == [name_of(older)]
 
 
 def test_the_backups_of_another_founding_stay(tmp_path):
