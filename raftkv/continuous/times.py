@@ -53,7 +53,8 @@ def offset_near(log: Log, wall_ms: int, warn: Callable[[str], None]) -> int:
     """Return the wall clock minus the log's clock at about `wall_ms`."""
     latest_ms = _latest_offset(log)
     near_ms = _first_offset(log, log.oldest_first(wall_ms - latest_ms), latest_ms)
-    offsets = _first_offset(log, log.oldest_first(-1), near_ms), near_ms, latest_ms
+    before_ms = _first_offset(log, log.newest_first(wall_ms - near_ms), near_ms)
+    offsets = _first_offset(log, log.oldest_first(-1), near_ms), before_ms, near_ms, latest_ms
     if max(offsets) - min(offsets) > _TOLERANCE_MS:
         warn(f"the wall clock was set while {log.name} was written, so check the result; a position in --at is exact")
     began_fast = bool(log.ancestors) and wall_ms < _restored_ms(log.ancestors[0])

@@ -77,6 +77,17 @@ def test_only_a_torn_last_piece_is_a_warning():
         cluster.bucket.restored()
 
 
+def test_a_time_warns_if_only_the_last_piece_before_it_had_a_wrong_clock():
+    cluster, warnings = Cluster(), []
+    cluster.pieces(1)
+    cluster.write()
+    with patch.object(cluster, "entries", return_value=cluster.entries()._replace(offset_ms=-7_200_000)):
+        wrong = cluster.upload()
+    cluster.pieces(1)
+    cluster.bucket.restored(Time(wrong.clock_ms + 1), warnings=warnings)
+    assert len(warnings) == 1
+
+
 def test_a_torn_piece_after_a_gap_names_the_gap():
     cluster = Cluster()
     [before] = cluster.pieces(1)
