@@ -99,11 +99,14 @@ OPERATIONS = {
 def test_a_view_behaves_like_its_object(node, client, kind):
     rng, plain, shared = Random(1), kind(client, "plain"), kind(client, "shared")
     for _ in range(scaled(400)):
+        for name in ("plain", "shared"):
+            client.expire(name, 86_400)
         with rng.choice([client, node.client.within(DEADLINE_SECONDS)]).transaction() as t:
             for _ in range(rng.choice([1, 2, 6, 14])):
                 operation = call("clear") if rng.random() < 0.02 else rng.choice(OPERATIONS[kind](rng))
                 assert outcome(operation, shared.using(t)) == outcome(operation, plain), operation
         assert contents(shared) == contents(plain)
+        assert (client.ttl("shared") > 0) == (client.ttl("plain") > 0)
 
 
 @pytest.mark.long
