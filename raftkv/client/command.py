@@ -114,6 +114,12 @@ class Divisible(Command[AsBytes, AsText]):
     __slots__ = ()
 
 
+class FailsWhenFull(Command[AsBytes, AsText]):
+    """A write that is not retried if a node refuses it for lack of space. It must be the only command of its call."""
+
+    __slots__ = ()
+
+
 AnyCommand = Command[Any, Any]
 
 

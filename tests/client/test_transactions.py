@@ -10,6 +10,7 @@ from raftkv.client.pipeline import any_command
 from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
 from raftkv.client.replies import Answer, as_done, as_integer, as_string, as_string_or_none
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
+from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL
 from tests.client.scripted_nodes import GET, INCR, ClientHarness, attempt
 
 SET: AnyCommand = write(as_done, "SET", "n", 5)
@@ -91,9 +92,13 @@ def test_a_watch_is_not_renewed_when_the_session_is() -> None:
         ("FORGOTTEN applied before", Uncertain),
         ("UNCERTAIN it may still happen", Uncertain),
         ("CLUSTERDOWN no leader", Uncertain),
+        (f"CLUSTERDOWN {DISK_FULL}", Uncertain),
     ],
 )
-def test_unknown_outcome_after_a_broken_connection_is_uncertain(answer: str, kind: type[RaftkvError]) -> None:
+@pytest.mark.parametrize("waits_for_space", [True, False])
+def test_unknown_outcome_after_a_broken_connection_is_uncertain(
+    answer: str, kind: type[RaftkvError], waits_for_space: bool
+) -> None:
     """The session was forgotten, or the reply was too large to be kept, or nobody can tell: it may have happened."""
     harness = ClientHarness()
     harness.do(INCR)
@@ -105,6 +110,7 @@ def test_unknown_outcome_after_a_broken_connection_is_uncertain(answer: str, kin
         return ReplyError(answer)
 
     harness.script = failing
+    begun.waits_for_space = waits_for_space
     outcome = harness.drive(begun.commit([INCR]))
     assert isinstance(outcome, kind)
     harness.script = None
@@ -123,6 +129,21 @@ def test_transaction_refused_until_the_deadline_fails_definitely() -> None:
     harness.script = None
     assert harness.do(INCR) == [2]
     assert harness.slot.session.name == session
+
+
+@pytest.mark.parametrize(
+    ("reason", "kind"), [(DISK_FULL, ReplyError), (FOLLOWERS_FULL, ReplyError), ("no leader", Unavailable)]
+)
+def test_a_commit_that_does_not_wait_for_space_retries_only_other_refusals(reason, kind):
+    harness = ClientHarness()
+    harness.do(INCR)
+    session = harness.slot.session.name
+    harness.script = lambda request: ReplyError(f"CLUSTERDOWN {reason}")
+    begun = attempt(harness, timeout_s=1.0)
+    begun.waits_for_space = False
+    assert isinstance(harness.drive(begun.commit([INCR])), kind)
+    harness.script = None
+    assert (harness.do(INCR), harness.slot.session.name) == ([2], session)
 
 
 def test_local_commands_run_only_after_the_writes_commit() -> None:

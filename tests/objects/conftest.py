@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import raftkv
 from raftkv import Node
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
@@ -72,3 +73,10 @@ def sharer(make_node):
     """A factory of unstarted handles for one shared node."""
     peer = f"{HOST}:{Ports.free(1).peer[0]}"
     return lambda directory="data", **settings: make_node(directory, shared=True, client=None, peer=peer, **settings)
+
+
+def accepts_writes(node):
+    try:
+        return node.client.within(1).set("colour", "blue")
+    except (raftkv.Unavailable, raftkv.Uncertain):
+        return False

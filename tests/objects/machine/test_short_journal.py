@@ -9,7 +9,7 @@ import pytest
 import raftkv
 from raftkv.objects.machine.journal import Journal
 from raftkv.objects.machine.records import is_typed
-from tests.objects.conftest import node_at
+from tests.objects.conftest import accepts_writes, node_at
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 AUTHOR = UUID(int=7)
@@ -70,13 +70,6 @@ def test_a_typed_snapshot_waits_for_older_programs():
 def test_a_typed_snapshot_waits_for_machine_version_7():
     with node_at(None, max_machine_version=6) as node:
         check_postponed(node)
-
-
-def accepts_writes(node):
-    try:
-        return node.client.within(1).set("colour", "blue")
-    except (raftkv.Unavailable, raftkv.Uncertain):
-        return False
 
 
 @pytest.mark.long
