@@ -21,6 +21,7 @@ from raftkv_cli.shell.prompt import editing
 from raftkv_cli.shell.quoting import words_of
 from raftkv_cli.shell.render import for_terminal
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="there are no pseudo-terminals")
 
@@ -60,6 +61,11 @@ class Terminal:
             ready, _, _ = select.select([self._terminal], [], [], max(deadline_s - time.monotonic(), 0))
             assert ready, f"{pattern!r} is not shown, but {shown[self._read :]!r}"
             self.output += self._receive()
+
+    def wait_until_asleep(self) -> None:
+        """Wait until the program is blocked, where the system shows that."""
+        status = Path(f"/proc/{self._process.pid}/status")
+        wait_until("a sleeping program", lambda: not status.exists() or "(sleeping)" in status.read_text())
 
     def _receive(self) -> bytes:
         try:
@@ -124,9 +130,10 @@ def test_lines_are_edited_completed_and_remembered(cluster: Cluster, open_shell:
     shell.type("SETE\t")
     shell.expect("SETEX ")
     shell.type("k 100 'x y'\n")
-    shell.expect("OK\n")
+    shell.expect("OK\n.*> ")
     shell.type("dropped")
     shell.expect("dropped")
+    shell.wait_until_asleep()  # Python's readline notices a signal only while it waits for a key
     shell.type("\x03")
     shell.expect("> ")
     shell.type("\n")  # readline may pass the signal on once more, to whatever is typed next
