@@ -33,6 +33,8 @@ ACCEPTED = (
     # What depends on the machine, its Python or the user.
     "needs root", "permission to create namespaces", "no IPv6", "inode generations", "file that cannot be read",
     "does not count what a process reads", "this Python ", "other builds sample strings",
+    # The optional parts of zarr's suite that its own FsspecStore lacks.
+    "store does not implement Supports",
 )  # fmt: skip
 OPTIONAL_VARIABLES = ("CLIENT_PYTHON", "NEWER_REDIS_SERVERS", "RAFTKV_VECTORS", "RUEIDIS_DIR")
 _UNSET = [name for name in OPTIONAL_VARIABLES if not os.environ.get(name)]
