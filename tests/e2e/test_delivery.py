@@ -12,6 +12,7 @@ import pytest
 import redis
 
 from tests.e2e.redis_data import running_redis
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = [pytest.mark.harmless, pytest.mark.timeout(1800)]
 
@@ -32,9 +33,9 @@ SAMPLE = [("huey", "100KB"), ("channels", "100KB"), ("faststream_channel", "100B
 
 
 def expire_keys(url, stop):
-    """Write about 1,000 short-lived keys a second."""
+    """Write about 1,000 short-lived keys a second. They may wait for seconds while a large batch is applied."""
     numbers = itertools.count()
-    with redis.Redis.from_url(url) as client:
+    with redis.Redis.from_url(url, socket_timeout=DEADLINE_SECONDS) as client:
         while not stop.wait(0.2):
             with client.pipeline(transaction=False) as pipeline:
                 for number in itertools.islice(numbers, 200):

@@ -15,6 +15,7 @@ async def with_bullmq(url, load):
     async def process(job, token):
         return work(*job.data["job"])
 
+    url += "?socket_timeout=600"  # as the guide says; after the default of 5 s, BullMQ sends a batch again
     queue = Queue("jobs", {"connection": url})
     _background.append(Worker("jobs", process, {"connection": url, "concurrency": 8}))
     retry = {"attempts": 2, "backoff": {"type": "fixed", "delay": 1000 * DELAY_SECONDS}}
