@@ -23,17 +23,22 @@ _DIRECTORY = tempfile.TemporaryDirectory(prefix="raftkv-fuzz-")
 _FILE = Path(_DIRECTORY.name) / "file"
 _STATE = Path(_DIRECTORY.name) / "cluster.json"
 
+"é".encode("idna")  # load the codecs now, so that their import does not count towards an input's limits
+
 
 def run(data: bytes) -> None:
     """Check that the input either raises `InvalidSettings` or survives a round trip."""
     kind, rest = data[:1], data[1:]
     text = rest.decode("utf-8", "surrogateescape")
+    # Python's IDNA codec is quadratic in the length of a host, which has at most 253 characters.
+    idna_steps = 0 if text.isascii() else len(text) * (200 + 8 * min(len(text), 253))
     try:
         match kind:
             case b"\0":
-                bounded(data, lambda: address(text), steps=200, peak_bytes=20_000 + 20 * len(text))
+                bounded(data, lambda: address(text), steps=200 + idna_steps, peak_bytes=20_000 + 20 * len(text))
             case b"\1":
-                bounded(data, lambda: cluster(text), steps=500 + 60 * len(text), peak_bytes=20_000 + 200 * len(text))
+                steps = 500 + 60 * len(text) + idna_steps
+                bounded(data, lambda: cluster(text), steps=steps, peak_bytes=20_000 + 200 * len(text))
             case b"\2":
                 _FILE.write_bytes(rest)
                 secret = read_secret(_FILE)
