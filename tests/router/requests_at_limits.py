@@ -12,6 +12,7 @@ from functools import cache
 
 from raftkv.kv.command import MAX_KEY_BYTES, Kind
 from raftkv.kv.commands.table import SPECS, parse_request
+from raftkv.kv.fingerprint import fingerprint
 from raftkv.kv.replies import CommandError
 
 NAMES = sorted(name for name, spec in SPECS.items() if spec.kind is not Kind.CONNECTION)
@@ -26,6 +27,7 @@ _BY_HAND = {
     "raftkv.registry.txn": ["IF string VERSION = 1 THEN PUT a b 0 ELSE DELETE a b", "THEN RANGE a b THEN DELETE a b"],
     "raftkv.task.delete": ["1 done", "1 queued"],
     "raftkv.exec": ["1 string 1 3 SET a b"],
+    "raftkv.expect": [f"string {fingerprint(b'1').decode()} GET", f"hash {'0' * 64} HMGET 1 set"],
     "raftkv.import": ["1 string 1 3 SET a b"],
     "raftkv.once": ["cdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcd 1 0 SET a b"],
     "raftkv.session": ["cdcdcdcdcdcdcdcdcdcdcdcdcdcdcdcd"],
