@@ -300,6 +300,8 @@ def is_provoked(event: LogEvent, done: Counter[Kind]) -> bool:
     match event.event:
         case "store_disk_full":
             return done[Kind.FILL_DISK] > 0
+        case "history_failed":
+            return done[Kind.FILL_DISK] > 0 and "No space left on device" in event.reason
         case "log_corrupt":
             return done[Kind.CORRUPT_LOG] > 0
         case "node_failed":

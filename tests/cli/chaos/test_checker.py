@@ -109,6 +109,7 @@ def test_errors_in_a_log_are_findings(tmp_path: Path) -> None:
             Kind.FAIL_FSYNC,
             LogEvent("node_failed", "critical", "StorageError", "cannot sync wal/000000000001.log: Input/output error"),
         ),
+        (Kind.FILL_DISK, LogEvent("history_failed", "error", reason="[Errno 28] No space left on device")),
     ],
 )
 def test_an_error_is_expected_only_of_what_provokes_it(kind: Kind, event: LogEvent) -> None:
@@ -118,6 +119,7 @@ def test_an_error_is_expected_only_of_what_provokes_it(kind: Kind, event: LogEve
     assert not is_provoked(event, Counter(dict.fromkeys(set(Kind) - {kind}, 1)))
     assert not is_provoked(LogEvent("node_failed", "critical", "InvariantBroken", "Input/output error"), done)
     assert not is_provoked(LogEvent("node_failed", "critical", "StorageError", "no such entry"), done)
+    assert not is_provoked(LogEvent("history_failed", "error", reason="a checksum is wrong"), done)
 
 
 def test_disk_repairs_and_fsync_stops_are_counted(tmp_path: Path) -> None:
