@@ -9,7 +9,7 @@ from pathlib import Path
 
 from raftkv_bench.results import read
 from raftkv_bench.tables import marks, number
-from raftkv_bench.workloads import continuous_backup, isolation, shared_connection, transactions
+from raftkv_bench.workloads import continuous_backup, isolation, shared_connection, takeover, transactions
 
 ROOT = Path(__file__).resolve().parents[2]
 FIGURE = r"(\d(?:[\d,.]*\d)?[*†]*)"
@@ -198,6 +198,18 @@ def backup():
         yield Quote(f"| restore of 100,000 keys and {pieces}; peak memory |" + " {} s; {} MB |", *costs)
 
 
+def without_a_disk():
+    value = partial(median, "without-a-disk")
+    yield Quote("| median write | {} ms |", value(takeover.WRITES, takeover.MEDIAN_WRITE))
+    row = "| writes a second with 64 writers | {} times one writer's |"
+    yield Quote(row, value(takeover.WRITES, takeover.WRITERS_RATIO))
+    pause = partial(value, takeover.PAUSE)
+    yield Quote("| pause of a deploy after 25 runs, with 10,000 keys | {} s |", pause(takeover.MEDIAN_PAUSE))
+    yield Quote("| the same with 100,000 keys | {} s |", pause(f"{takeover.MEDIAN_PAUSE} at ten times the keys"))
+    writes = [value(takeover.DEPLOYS, label) for label in (takeover.LOST, "acknowledged writes")]
+    yield Quote("| acknowledged writes lost in 100 deploys | {} of {} |", *writes)
+
+
 def dict_writes():
     def embedded(label):
         systems = "raftkv", "PySyncObj", "PySyncObj, batches every 5 ms", "PySyncObj without batches"
@@ -242,9 +254,12 @@ def dict_transactions():
 
     yield Quote("one item takes {} times the CPU time", cost(transactions.ONE_ITEM))
     yield Quote("a list, and takes {} times the CPU time", cost(transactions.TRANSFER))
-    rate = partial(median, "dict", transactions.RATES, "transfers, 8 threads")
-    yield Quote("commit {} transfers a second", rate())
-    yield Quote("diskcache commits {},", rate("diskcache"))
+    rate = partial(median, "dict", transactions.RATES)
+    orders = "orders on one counter, 16 threads"
+    systems = "raftkv", "diskcache", transactions.SyncedDiskcacheFacts.name
+    for label in ("transfers, 8 threads", orders):
+        yield Quote(f"| {label} |" + " {} |" * 3, *(rate(label, system) for system in systems))
+    yield Quote("an order's function {} times", rate(f"{orders}: runs per commit"))
 
 
 def files_and_coordination():
@@ -299,6 +314,7 @@ PAGES = {
         sharding,
         tls,
         backup,
+        without_a_disk,
         dict_writes,
         large_dict,
         local_reads,
