@@ -13,20 +13,27 @@ import redis
 HOST = "127.0.0.1"
 DEADLINE_S = 60
 _POLL_S = 0.05
-_given_ports = set()
+_MAX_RESERVATIONS = 100
+_reservations = []
 
 
 def free_address():
-    """A loopback address that nothing listens on, below the ports of outgoing connections so that a restarted node gets it again."""
+    """A loopback address that nothing listens on, below the ports of outgoing connections so that a restarted node gets it again.
+
+    A TCP port looks free while its node is not running. Holding the UDP port of the same number keeps other callers
+    from choosing it, in any process.
+    """
     for port in random.SystemRandom().sample(range(10_000, 12_000), 500):
-        with socket.socket() as probe:
+        with socket.socket(type=socket.SOCK_DGRAM) as reservation, socket.socket() as probe:
             try:
+                reservation.bind((HOST, port))
                 probe.bind((HOST, port))
             except OSError:
                 continue
-        if port not in _given_ports:
-            _given_ports.add(port)
-            return f"{HOST}:{port}"
+            _reservations.append(reservation.detach())
+        if len(_reservations) > _MAX_RESERVATIONS:
+            socket.close(_reservations.pop(0))
+        return f"{HOST}:{port}"
     raise OSError("no free port")
 
 
