@@ -43,10 +43,7 @@ Operations and embedding:
 - `readiness`: the check behind /readyz.
 - `admin_commands`: leadership transfer and membership changes.
 - `split_commands`: measures and moves a node before a split.
-- `backup_export`: serves a consistent copy of the state, a page at a time.
-- `backup_schedule`: the leader's scheduled backups.
-- `backup_log`: uploads new entries for the continuous backup.
-- `backup_upkeep`: checks that a full backup leads to those entries, and deletes old ones.
+- `backup/`: full and continuous backups.
 - `starvation`: notices that an embedding program keeps the GIL from its node.
 - `local_reads`: direct reads for the threads of an embedding program.
 """

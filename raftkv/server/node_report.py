@@ -7,7 +7,7 @@ import shutil
 
 from raftkv.codec.status import Listener, NodeReport
 from raftkv.node.assembly import NodeAssembly
-from raftkv.server.backup_schedule import BackupSchedule
+from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.wal.writer import WalWriter

@@ -14,7 +14,7 @@ from raftkv.client.direct import DirectConnection
 from raftkv.codec.origin import UNKNOWN_ORIGIN
 from raftkv.errors import ReplyError
 from raftkv.net.loopback import HOST, Ports
-from raftkv.server.backup_export import MAX_EXPORTS, Exports
+from raftkv.server.backup.export import MAX_EXPORTS, Exports
 from raftkv.testing import Cluster
 from tests.backup.restored_nodes import address, restored, run
 from tests.backup.samples import PASSPHRASE

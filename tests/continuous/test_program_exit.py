@@ -9,8 +9,8 @@ from tests.waiting import run_program
 
 PROGRAM = """
 import sys, time, raftkv
-from raftkv.server import backup_log
-backup_log.FINISH_S = 22  # a busy machine starts the child slowly
+from raftkv.server.backup import uploader
+uploader.FINISH_S = 22  # a busy machine starts the child slowly
 data, peer, url = sys.argv[1:]
 node = raftkv.Node(data, client=None, peer=peer, backup_to=url, backup_log_ms=3_600_000, restore_if_empty=True).start()
 while node.status().report.backup_log.index == 0:

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from raftkv.backup.restore import build
 from raftkv.errors import BackupError, InvalidSettings
-from raftkv.server import backup_upkeep
+from raftkv.server.backup import upkeep
 from raftkv.server.startup import empty_directory
 from tests.backup.samples import PASSPHRASE, backed_up, filled
 from tests.continuous.nodes import logging_node, report, wait_for_backup
@@ -179,7 +179,7 @@ def test_a_node_without_a_log_warns(tmp_path, backups):
 
 
 def test_an_idle_node_finds_that_its_predecessor_has_written_on(tmp_path, backups, monkeypatch):
-    monkeypatch.setattr(backup_upkeep, "FORK_CHECKS_S", range(100))
+    monkeypatch.setattr(upkeep, "FORK_CHECKS_S", range(100))
     with logging_node(tmp_path / "old", backups, restore_if_empty=True) as old:
         old.client.incr("runs")
         wait_for_backup(old)

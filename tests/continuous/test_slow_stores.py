@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from raftkv.backup.location import LocalDirectory
 from raftkv.embedded import run, start_deadline
 from raftkv.embedded.start_deadline import DefaultTimeout, StartDeadline
-from raftkv.server import backup_log
+from raftkv.server.backup import uploader
 from tests.continuous.nodes import logging_node, wait_for_backup
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
@@ -48,8 +48,8 @@ def test_a_signal_ends_a_last_upload_that_would_go_on(tmp_path, monkeypatch, sha
             wait_for_backup(node)
             started = [*run.runs]
             monkeypatch.setattr(LocalDirectory, "_new_file", lambda *name: released.wait(DEADLINE_SECONDS))
-            monkeypatch.setattr(backup_log, "FINISH_S", 0.01)
-            monkeypatch.setattr(backup_log.LogUploader, "_progress_s", advance)
+            monkeypatch.setattr(uploader, "FINISH_S", 0.01)
+            monkeypatch.setattr(uploader.LogUploader, "_progress_s", advance)
             node.client.set("key", "value")
             with pytest.raises(KeyboardInterrupt):
                 node.close()

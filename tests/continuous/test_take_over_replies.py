@@ -10,7 +10,7 @@ import raftkv
 from raftkv.client import Client
 from raftkv.embedded.run import PROBE_SECONDS
 from raftkv.errors import Fenced, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
-from raftkv.server.backup_log import LogUploader
+from raftkv.server.backup.uploader import LogUploader
 from tests.continuous.nodes import logging_node
 from tests.waiting import DEADLINE_SECONDS, wait_until
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.errors import InvalidRequest, Unavailable
-from raftkv.server import backup_export
-from raftkv.server.backup_export import IDLE_MS, Exports
+from raftkv.server.backup import export
+from raftkv.server.backup.export import IDLE_MS, Exports
 from raftkv.storage.identity import Identity
 from tests.backup.samples import filled
 
@@ -16,7 +16,7 @@ def node(monkeypatch):
     driver = filled(600)
     node = SimpleNamespace(ready_to_serve=True, applied_index=1, machine=driver.machine, now_ms=0, timers=[])
     node.is_live = lambda machine: machine is node.machine
-    monkeypatch.setattr(backup_export, "monotonic_ms", lambda: node.now_ms)
+    monkeypatch.setattr(export, "monotonic_ms", lambda: node.now_ms)
     identity = Identity(bytes(16), "raftkv", "n1", 1, 0, ())
     node.exports = Exports(node, driver, identity, lambda: 0, lambda delay_ms, act: node.timers.append(act))
     return node

@@ -11,7 +11,7 @@ from raftkv.backup.archive import no_progress
 from raftkv.continuous.takeover import Takeover
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place
-from raftkv.server import backup_log
+from raftkv.server.backup import uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Disk, Instance
 from tests.continuous.simulation.life import Life
@@ -91,7 +91,7 @@ class Deploys(Life):
         events = [self.write] * 12 + [self._read] * 4 + [self._deploy] * 3 + [self._freeze] * 2
         events += [self._stop, self._check] + [self._step_clock] * self.clocks_step
         events += [self._rewrite, self._roll_back] * self._rolls_back
-        with patch.object(backup_log, "PIECES_PER_BACKUP", 5):
+        with patch.object(uploader, "PIECES_PER_BACKUP", 5):
             for _ in range(80):
                 self.rng.choice(events)(self.rng.choice(self._alive() or [self.start(None)]))
                 self.pause(self.rng.choice([0.005, 0.02, 0.05, 0.1, 1]))

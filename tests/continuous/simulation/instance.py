@@ -22,10 +22,10 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft import Role
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member
-from raftkv.server.backup_export import Exports
-from raftkv.server.backup_log import LogUploader
-from raftkv.server.backup_schedule import BackupSchedule
-from raftkv.server.backup_upkeep import LogUpkeep
+from raftkv.server.backup.export import Exports
+from raftkv.server.backup.schedule import BackupSchedule
+from raftkv.server.backup.upkeep import LogUpkeep
+from raftkv.server.backup.uploader import LogUploader
 from raftkv.storage.identity import Identity
 from tests.continuous.model import Span
 from tests.continuous.simulation.scheduler import Process

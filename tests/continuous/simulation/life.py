@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftkv.continuous import entries, log, parallel, worker
-from raftkv.server import backup_log, backup_schedule, backup_upkeep
+from raftkv.server.backup import schedule, upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Instance
 from tests.continuous.simulation.rollbacks import RollbackCommand, roll_back_at_random
@@ -19,14 +19,14 @@ from tests.continuous.simulation.store import Store
 _SIMULATED = (
     "raftkv.admin.backups.",
     "raftkv.continuous.",
-    "raftkv.server.backup_",
+    "raftkv.server.backup.",
     "raftkv.backup.requests",
     "raftkv.backup.watchdog",
 )
 _SCALED = {
-    backup_log: {"TIMEOUT_S": 2.0, "FINISH_S": 4.0, "CHECK_EVERY_S": 3.0, "IDLE_CHECK_EVERY_S": 6.0, "_POLL_S": 0.05},
-    backup_upkeep: {"TIMEOUT_S": 4.0, "AUDIT_EVERY_S": 8.0, "RETRY_MS": 4000},
-    backup_schedule: {"STALL_S": 5.0, "_LONGEST_STALL_S": 20.0, "RETRY_MS": 4000},
+    uploader: {"TIMEOUT_S": 2.0, "FINISH_S": 4.0, "CHECK_EVERY_S": 3.0, "IDLE_CHECK_EVERY_S": 6.0, "_POLL_S": 0.05},
+    upkeep: {"TIMEOUT_S": 4.0, "AUDIT_EVERY_S": 8.0, "RETRY_MS": 4000},
+    schedule: {"STALL_S": 5.0, "_LONGEST_STALL_S": 20.0, "RETRY_MS": 4000},
     log: {"PERIOD_MS": 5000},
     parallel: {"_ITEMS_PER_THREAD": 2},
     worker: {"MAX_HUNG": 1000},
@@ -236,7 +236,7 @@ class Life:
         with patch.object(self.store, "refuses", lambda kind, path: kind == "put" and path.endswith("data.bin")):
             self.scheduler.sleep(1)
             self.write(instance)
-            self.scheduler.sleep(2 * backup_upkeep.AUDIT_EVERY_S)
+            self.scheduler.sleep(2 * upkeep.AUDIT_EVERY_S)
             self.checker.check_restorable(self.checker.reported_by(instance))
         self._recover(instance)
 

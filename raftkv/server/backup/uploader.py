@@ -1,7 +1,7 @@
 """A node's continuous backup: a thread that uploads the entries that the node has applied as the leader.
 
 It only reads the history and holds nothing back, so a slow destination costs the node neither time nor space. If the
-history loses an entry before its upload, the log begins again, and `backup_upkeep` has a full backup made.
+history loses an entry before its upload, the log begins again, and `upkeep` has a full backup made.
 
 `BackupPosition` decides which entries count as backed up. The leader sends that index in its health reports, so that every
 node can say how much would be lost now. Each field here is changed by one thread only.
@@ -30,8 +30,8 @@ from raftkv.history.keeper import Keeper
 from raftkv.raft import Role
 from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.replica.replica import Replica
-from raftkv.server.backup_schedule import BackupSchedule
-from raftkv.server.backup_upkeep import LogUpkeep
+from raftkv.server.backup.schedule import BackupSchedule
+from raftkv.server.backup.upkeep import LogUpkeep
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.threads import NodeThread
 

@@ -20,7 +20,7 @@ from raftkv.continuous.requests import Audit, FindFork, Has, IsListed, Open, Pru
 from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError
 from raftkv.replica.replica import Replica
-from raftkv.server.backup_schedule import RETRY_MS, VANISHED, BackupSchedule
+from raftkv.server.backup.schedule import RETRY_MS, VANISHED, BackupSchedule
 from raftkv.server.settings import NodeSettings
 
 TIMEOUT_S = 60.0

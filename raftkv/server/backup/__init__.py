@@ -1,0 +1,9 @@
+"""A running node's backups. The formats and the requests to a store are in `raftkv.backup` and `raftkv.continuous`.
+
+::
+
+    export.py         serves a consistent copy of the state, a page at a time
+    schedule.py       the leader's full backups
+    uploader.py       uploads new entries for the continuous backup
+    upkeep.py         checks that a full backup leads to those entries, and deletes old ones
+"""
