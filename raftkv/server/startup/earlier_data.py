@@ -37,11 +37,11 @@ _ACKNOWLEDGED: Final = re.compile(r"([0-9]{20}) (\S+)\n")
 class EarlierData:
     """The locked directory `disk`. `has_unmarked_data` says that it was written without `take_over`."""
 
-    def __init__(self, disk: OsDisk, wal_settings: WalSettings) -> None:
+    def __init__(self, disk: OsDisk, wal_settings: WalSettings, *, has_unmarked_data: bool = False) -> None:
         self._disk = disk
         self._root = disk.root
         self._wal_settings = wal_settings
-        self.has_unmarked_data = False
+        self.has_unmarked_data = has_unmarked_data
 
     def last_claim(self) -> str:
         """Return the last claim that was made from this directory, or an empty string."""

@@ -12,7 +12,6 @@ from raftkv.kv.store import Rows
 from raftkv.server.startup.earlier_data import EarlierData
 from raftkv.server.startup.empty_directory import AutomaticRestore
 from raftkv.storage.disk import Disk
-from raftkv.storage.restore_marks import AUTOMATIC_STAGING, TAKE_OVER_PATH
 
 
 class ReplacingRestore(AutomaticRestore):
@@ -23,12 +22,6 @@ class ReplacingRestore(AutomaticRestore):
 
     async def replace(self, earlier: EarlierData) -> str:
         """Fill the directory, and return the node's claim, which is empty without `take_over`."""
-        earlier.finish_moving()
-        if self._disk.exists(TAKE_OVER_PATH):
-            for staging in self._disk.root.glob(f"{AUTOMATIC_STAGING}*"):
-                self._disk.remove_tree(staging.name)
-        else:
-            earlier.has_unmarked_data = not self.prepare()
         takes_over = self._settings.take_over
         result = await self._in_thread(partial(self._take_over if takes_over else self._restore_unclaimed, earlier))
         if result is None:

@@ -1,0 +1,47 @@
+"""Decides what a start does with the data directory, from the settings and the directory's marker files. It is pure.
+
+`restoring` reads the directory and carries the decision out.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+
+class Contents(Enum):
+    """What a locked data directory holds."""
+
+    NOTHING = auto()
+    DATA = auto()
+    TAKE_OVER_DATA = auto()
+    """Data that was written with `take_over`. Another instance may have continued its backup since."""
+    UNFINISHED_AUTOMATIC_RESTORE = auto()
+    UNFINISHED_MANUAL_RESTORE = auto()
+
+
+class Action(Enum):
+    """What a start does before it opens the log."""
+
+    RESUME = auto()
+    """Open the directory as it is. An empty node then joins or founds its cluster."""
+    RESTORE = auto()
+    """Fill the empty directory from the newest backup, unless a running cluster counts the node as a member."""
+    REPLACE = auto()
+    """Restore the newest backup in place of any data. With `take_over`, this fences the instance that is running.
+
+    It fails, and leaves the data, if the backup lacks writes that were acknowledged from this directory.
+    """
+    REFUSE = auto()
+
+
+def decide(contents: Contents, *, restore_if_empty: bool, take_over: bool, is_joining: bool) -> Action:
+    """Return the action of a start. `is_joining` says that the node already knows which cluster will send it the data."""
+    if not restore_if_empty:
+        needs_backup = contents in (Contents.TAKE_OVER_DATA, Contents.UNFINISHED_AUTOMATIC_RESTORE)
+        return Action.REFUSE if needs_backup else Action.RESUME
+    replaces = take_over or contents is Contents.TAKE_OVER_DATA
+    if not replaces and (is_joining or contents is Contents.DATA):
+        return Action.RESUME
+    if contents is Contents.UNFINISHED_MANUAL_RESTORE:
+        return Action.REFUSE
+    return Action.REPLACE if replaces else Action.RESTORE

@@ -1,0 +1,161 @@
+"""Reads a locked data directory, and carries out the start's `decision`: resume, restore, replace or refuse.
+
+The backup's code is imported only by a node with `restore_if_empty`, so that other nodes start sooner.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from raftkv.backup.location import Location
+from raftkv.codec.handshake import Hello
+from raftkv.errors import BackupError, InvalidSettings, RaftkvError
+from raftkv.events import EventLogger
+from raftkv.server.settings import NodeSettings
+from raftkv.server.startup.decision import Action, Contents, decide
+from raftkv.server.startup.founding import find_existing_cluster
+from raftkv.server.startup.moving import JOINING_PATH
+from raftkv.storage.damaged import STATE_PATH
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import identity_exists
+from raftkv.storage.restore_marks import AUTOMATIC_STAGING, STAGING, TAKE_OVER_PATH
+from raftkv.storage.wal.hard_state import HARD_STATE_PATH
+from raftkv.storage.wal.replay import LOG_DIRECTORY
+from raftkv.storage.wal.wal import Wal, WalSettings
+
+if TYPE_CHECKING:
+    from raftkv.server.startup.empty_directory import AutomaticRestore
+
+
+class StartupRestore:
+    """The part of a start that may restore a backup, and what it leaves for the running node."""
+
+    def __init__(self, disk: OsDisk, wal_settings: WalSettings, stop: asyncio.Event, events: EventLogger) -> None:
+        self._disk = disk
+        self._wal_settings = wal_settings
+        self._stop = stop
+        self._events = events
+        self._restore: AutomaticRestore | None = None
+        self._was_abandoned = False
+        self.claim = ""
+        self.location: Location | None = None
+        self.note_acknowledged: Callable[[str, int], None] = lambda log, index: None
+        """With `take_over`, see `EarlierData`."""
+
+    @property
+    def steps(self) -> int:
+        """Rises while a restore makes progress."""
+        return 0 if self._restore is None else self._restore.steps
+
+    def left_nothing(self) -> bool:
+        """Return whether a restore into the empty directory has failed or was stopped, and left no files."""
+        return self._was_abandoned and not self._has_unfinished_restore()
+
+    async def run(
+        self, settings: NodeSettings, contact: Hello | None, before_restoring: Callable[[], Awaitable[None]]
+    ) -> Hello | None:
+        """Prepare the directory for opening. Return `contact`, or a member of a running cluster that this node must join.
+
+        Raises:
+            InvalidSettings, BackupError: the start is refused, or the restore has failed.
+        """
+        if settings.restore_if_empty:
+            self._finish_interrupted_start(settings)
+        contents = self._read_contents(settings)
+        action = decide(
+            contents,
+            restore_if_empty=settings.restore_if_empty,
+            take_over=settings.take_over,
+            is_joining=contact is not None or self._disk.exists(JOINING_PATH),
+        )
+        if action is Action.REFUSE:
+            raise self._refusal(contents)
+        self._warn_without_backup_log(settings)
+        if action is Action.RESUME:
+            return contact
+        await before_restoring()
+        if action is Action.RESTORE:
+            return await self._restore_newest(settings)
+        await self._replace(settings, contents)
+        return contact
+
+    def _finish_interrupted_start(self, settings: NodeSettings) -> None:
+        from raftkv.server.startup.earlier_data import EarlierData
+        from raftkv.server.startup.empty_directory import clear_staging
+
+        had_take_over = self._disk.exists(TAKE_OVER_PATH)
+        if settings.take_over or had_take_over:
+            EarlierData(self._disk, self._wal_settings).finish_moving()
+        clear_staging(self._disk, finishes=not had_take_over)
+
+    def _read_contents(self, settings: NodeSettings) -> Contents:
+        disk = self._disk
+        if disk.exists(TAKE_OVER_PATH):
+            return Contents.TAKE_OVER_DATA
+        if identity_exists(disk):
+            return Contents.DATA
+        if self._has_unfinished_restore():
+            return Contents.UNFINISHED_AUTOMATIC_RESTORE
+        if disk.exists(f"{STATE_PATH}/CURRENT"):
+            return Contents.DATA
+        if disk.exists(STAGING):
+            return Contents.UNFINISHED_MANUAL_RESTORE
+        if not disk.exists(LOG_DIRECTORY) and not disk.exists(HARD_STATE_PATH):
+            return Contents.NOTHING
+        if not settings.restore_if_empty:  # recovery opens the log, and can repair it
+            return Contents.DATA
+        with closing(Wal.open(disk, self._wal_settings)) as wal:  # a first start may have ended before the identity
+            return Contents.DATA if wal.recovered.last.index else Contents.NOTHING
+
+    def _has_unfinished_restore(self) -> bool:
+        return any(name.startswith(AUTOMATIC_STAGING) for name in self._disk.list(""))
+
+    def _refusal(self, contents: Contents) -> RaftkvError:
+        root = self._disk.root
+        if contents is Contents.TAKE_OVER_DATA:
+            return InvalidSettings(
+                f"{root} was written with --take-over, so the backup may be newer; start once with --restore-if-empty"
+            )
+        if contents is Contents.UNFINISHED_AUTOMATIC_RESTORE:
+            return InvalidSettings(f"a restore into {root} was interrupted; give --restore-if-empty, or empty it")
+        return BackupError(f"another restore into {root} is running or was interrupted; if it ended, empty it")
+
+    def _warn_without_backup_log(self, settings: NodeSettings) -> None:
+        if settings.restore_if_empty and not settings.tuning.backup_log_ms:
+            reason = (
+                "without backup_log_ms, restore_if_empty loses all writes since the last scheduled backup, even after "
+                "a graceful stop; set backup_log_ms unless this disk lasts"
+            )
+            self._events.warning("backup_log_off", reason=reason)
+
+    async def _restore_newest(self, settings: NodeSettings) -> Hello | None:
+        from raftkv.server.startup.empty_directory import AutomaticRestore
+
+        restore = self._restore = AutomaticRestore(settings, self._disk, self._wal_settings, self._stop, self._events)
+        restore.clear_empty_directory()
+        contact = None
+        try:
+            if (replay := await restore.find()) is not None:
+                contact = await find_existing_cluster(settings, self._stop, self._events)
+                if contact is None:
+                    await restore.restore(replay)
+        except BackupError as error:
+            self._was_abandoned = True
+            raise BackupError(f"the data directory is empty, and restore_if_empty cannot fill it: {error}") from error
+        self._was_abandoned = self._stop.is_set()
+        return contact
+
+    async def _replace(self, settings: NodeSettings, contents: Contents) -> None:
+        from raftkv.server.startup.earlier_data import EarlierData
+        from raftkv.server.startup.taking_over import ReplacingRestore
+
+        restore = self._restore = ReplacingRestore(settings, self._disk, self._wal_settings, self._stop, self._events)
+        if contents is Contents.NOTHING:
+            restore.clear_empty_directory()
+        earlier = EarlierData(self._disk, self._wal_settings, has_unmarked_data=contents is Contents.DATA)
+        self.note_acknowledged = earlier.note_acknowledged
+        self.claim = await restore.replace(earlier)
+        self.location = restore.location
