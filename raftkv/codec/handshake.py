@@ -102,6 +102,10 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
         is_group_link: the dialer belongs to another group of a sharded cluster.
         is_sharded: the sender's cluster is sharded.
         referral: in the answer to an inquiry, peer addresses of the other group to which the dialer belongs.
+        is_ephemeral: the sender's data ends with its process. Releases before 0.10.0 do not send it, or the fields
+            after it.
+        is_reader: the sender is a read-only `SyncObj`, which others may be unable to dial.
+        serves_readers: the sender also sends on a connection that a reader has dialed. False for a reader.
     """
 
     protocol: _Natural
@@ -127,6 +131,9 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     is_group_link: bool = False
     is_sharded: bool = False
     referral: Annotated[tuple[_Text, ...], Meta(max_length=MAX_REFERRAL)] = ()
+    is_ephemeral: bool = False
+    is_reader: bool = False
+    serves_readers: bool = False
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Return whether the two nodes belong to different epochs of the same cluster."""
