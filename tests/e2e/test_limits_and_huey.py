@@ -61,7 +61,7 @@ def test_tasks_of_huey(cluster: Cluster) -> None:
 @pytest.mark.long
 def test_the_guides_storage_clears_a_backlog_that_is_too_large_for_huey(cluster: Cluster, tmp_path: Path) -> None:
     """Huey's own script fails without effect. The paged one then takes each due task once, and leaves the others."""
-    [code] = re.findall(r"^```text\n(from huey .*?)^```$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
+    [code] = re.findall(r"^```py\n(from huey .*?)^```$", GUIDE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
     program = tmp_path / "tasks.py"
     program.write_text(code.replace("127.0.0.1:7001", cluster.address("n1")), encoding="utf-8")
     paged = runpy.run_path(str(program))["huey"]
