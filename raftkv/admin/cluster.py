@@ -12,13 +12,14 @@ import msgspec
 
 from raftkv.admin.completion import CHANGE_TIMEOUT_S, POLL_S, Steps, await_change, await_successor, await_votes
 from raftkv.admin.reporter import SILENT, Hint, Reporter
-from raftkv.admin.servers import SERVER_HINT, at_node, client_settings, in_resolution_order, url_of
+from raftkv.admin.servers import SERVER_HINT, at_node, client_settings, in_resolution_order, is_client_port, url_of
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.replies import Answer
 from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain
+from raftkv.membership.replacement import no_replacement
 
 MAX_CAUGHT_UP_LAG: Final = 1_000
 """A node that lags by more entries than this is not considered caught up."""
@@ -53,8 +54,15 @@ class Admin:
         return map(str, in_resolution_order(self.settings.addresses))
 
     def at(self, *addresses: str | None) -> Admin:
-        """Return the nodes at `addresses`, with the same login. None, as for an unreachable node, is skipped."""
-        return Admin(at_node(self.servers, ",".join(filter(None, addresses))), self.reporter)
+        """Return the nodes at `addresses`, with the same login. Skips those that are None or have no client port.
+
+        Raises:
+            Unreachable: None of the nodes has a client port.
+        """
+        usable = [str(address) for address in addresses if is_client_port(address)]
+        if any(addresses) and not usable:
+            raise Unreachable("the node is embedded without a client port")
+        return Admin(at_node(self.servers, ",".join(usable)), self.reporter)
 
     def at_leader(self, status: ClusterStatus) -> Admin:
         """Return the leader that `status` names."""
@@ -149,13 +157,45 @@ class Admin:
         again for a short while.
 
         Raises:
-            Unavailable: The cluster has no leader, or it was not found.
+            Unavailable: The cluster has no leader, or it was not found, or it has no client port.
             ReplyError, InvalidSettings, Unreachable: As for `status`.
         """
+        status = self._ask_leader(self.status())
+        if not is_client_port(status.node(status.leader or "").client):
+            raise Unavailable(f"the leader {status.leader} has no client port; {self._transfer_advice(status)}")
+        return status
+
+    def _transfer_advice(self, status: ClusterStatus) -> str:
+        """Return how to get a leader that has a client port."""
+        voters = [node.name for node in status.nodes if node.counts and is_client_port(node.client)]
+        transfer = self.reporter.hint(Hint.LEADER_TRANSFER, "--to", voters[0] if voters else "NAME")
+        advice = f"run `{transfer}`, and then repeat this command"
+        if voters:
+            return advice
+        return f'restart a voter with client="HOST:PORT" (clientAddress in a SyncObjConf), {advice}'
+
+    def _status_after_change(self) -> ClusterStatus:
+        """Like `leader_status`, but a node speaks for a leader that has no client port."""
+        return self._ask_leader(self.status())
+
+    def _status_before_stop(self) -> ClusterStatus:
+        """Like `status`, while the last nodes with a client port are being removed. Raises `Uncertain` once they stop."""
+        try:
+            return self.status()
+        except Unreachable as error:
+            raise Uncertain(
+                "the last node with a client port has stopped, as it does once it is removed; `node.status()` in a "
+                "remaining program shows the members"
+            ) from error
+
+    def _ask_leader(self, status: ClusterStatus) -> ClusterStatus:
+        """Return the status of the leader that `status` names, or another node's if the leader has no client port."""
         deadline = time.monotonic() + LEADER_TIMEOUT_S
-        while (status := self.status()).leader is not None:
+        while status.leader is not None:
             address = status.node(status.leader).client
             if address is not None:
+                if not is_client_port(address):
+                    return status
                 from_leader = self.at(address).status()
                 if from_leader.leader == status.leader:
                     return from_leader
@@ -164,6 +204,7 @@ class Admin:
                     f"the leader {status.leader} is not connected to the node that was asked; {self.status_advice()}"
                 )
             time.sleep(POLL_S)
+            status = self.status()
         raise Unavailable(f"the cluster has no leader at present; {self.status_advice()}")
 
     def best_status(self, *, timeout_s: float = 10.0) -> tuple[ClusterStatus, Admin]:
@@ -201,11 +242,19 @@ class Admin:
             begun = self.at_leader(before).ask("RAFTKV.CHANGE", str(before.configuration), *words)
         except Unreachable as error:
             raise Uncertain(f"the leader did not answer: {error}") from error
+        except ReplyError as error:
+            # A leader of release 0.9.0 or older advises emptying even a healthy node.
+            for node in before.nodes:
+                if f"no replacement for {node.name} is connected: start it" in str(error):
+                    raise ReplyError(f"ERR {no_replacement(node)}") from error
+            raise
         if not isinstance(begun, int):
             raise ReplyError(f"the leader's reply is not a log index: {begun!r}")
-        after = await_change(self.leader_status, begun, steps, timeout_s)
+        if all(("remove", node.name) in steps for node in before.nodes if is_client_port(node.client)):
+            return await_change(self._status_before_stop, begun, steps, timeout_s, poll_s=0.001)
+        after = await_change(self._status_after_change, begun, steps, timeout_s)
         if replaced := [name for verb, name in steps if verb == "replace" and name in before.voters]:
-            return await_votes(self.at_members(after).leader_status, after, replaced, self.reporter)
+            return await_votes(self._status_after_change, after, replaced, self.reporter)
         return after
 
     def transfer(self, before: ClusterStatus, to: str | None = None) -> str:

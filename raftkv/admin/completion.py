@@ -25,7 +25,9 @@ Steps = list[tuple[str, str]]
 ReadStatus = Callable[[], ClusterStatus]
 
 
-def await_change(leader_status: ReadStatus, begun: int, steps: Steps, timeout_s: float) -> ClusterStatus:
+def await_change(
+    leader_status: ReadStatus, begun: int, steps: Steps, timeout_s: float, poll_s: float = _CHANGE_POLL_S
+) -> ClusterStatus:
     """Wait for the change that began at log index `begun` to complete, and return the resulting status.
 
     Raises:
@@ -39,18 +41,23 @@ def await_change(leader_status: ReadStatus, begun: int, steps: Steps, timeout_s:
         except (Unavailable, Unreachable, ReplyError):
             pass  # a new leader may be elected soon
         else:
-            committed = status.node(status.leader or "").committed or 0
-            if not status.changing and max(status.configuration, committed) >= begun:
+            if not status.changing and max(status.configuration, _own_commit_index(status)) >= begun:
                 if status.configuration < begun:
                     raise Unavailable("the change was not applied: a new leader was elected that had not received it")
                 if all(_is_reflected(status, verb, what) for verb, what in steps):
                     return status
                 raise Uncertain("the membership is not as requested: another change followed or replaced this one")
-        time.sleep(_CHANGE_POLL_S)
+        time.sleep(poll_s)
     raise Uncertain(
         f"the change started at log index {begun} and is not complete after {timeout_s:g} s; the cluster will "
         "continue with it"
     )
+
+
+def _own_commit_index(status: ClusterStatus) -> int:
+    """Return the commit index of the node that was asked. Only up to there is its configuration known to be current."""
+    name = status.leader if status.report is None else status.report.name
+    return next((node.committed or 0 for node in status.nodes if node.name == name), 0)
 
 
 def await_votes(
@@ -61,7 +68,7 @@ def await_votes(
     Catching up takes time in proportion to the data, so the timeout runs only while they cannot do so.
 
     Raises:
-        Uncertain: One of them was unreachable, out of disk space or no longer a member for too long.
+        Uncertain: One of them was unreachable, wiped again, out of disk space or no longer a member for too long.
     """
     who = ", ".join(names)
     deadline = notice = time.monotonic() + CHANGE_TIMEOUT_S
@@ -83,7 +90,7 @@ def await_votes(
 
 
 def _is_catching_up(node: NodeStatus) -> bool:
-    return node.membership == "learner" and node.role != "unreachable" and not node.disk_full
+    return node.membership == "learner" and node.role not in ("unreachable", "not_admitted") and not node.disk_full
 
 
 def _is_reflected(status: ClusterStatus, verb: str, what: str) -> bool:

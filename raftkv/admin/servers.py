@@ -26,6 +26,11 @@ def in_database(servers: str, db: int) -> str:
     return f"{as_url(servers)}{'&' if '?' in servers else '?'}db={db}"
 
 
+def is_client_port(address: str | None) -> bool:
+    """Return whether a status has an address to connect to. A node that is embedded without one reports port 0."""
+    return bool(address) and not str(address).endswith(":0")
+
+
 def at_node(servers: str, address: str) -> str:
     """Return `servers` with its nodes replaced by `address`, which may be a list. Credentials and options are kept."""
     if "://" not in servers:

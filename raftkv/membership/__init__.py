@@ -2,4 +2,5 @@
 
 - `join`: how a node joins, updates its address, and learns of its removal.
 - `autopilot`: removes members that stay silent, and moves leadership to a better node.
+- `replacement`: explains why a member cannot be replaced.
 """

@@ -9,11 +9,12 @@ import msgspec
 from raftkv.codec.peer_messages import PeerMessage, TransferRequest
 from raftkv.errors import Busy, InvalidRequest, NotLeader, Unavailable
 from raftkv.history.keeper import Keeper
+from raftkv.membership.replacement import no_replacement
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Index, Member, NodeId
 from raftkv.replica.replica import Replica
-from raftkv.server.backup_export import Exports
+from raftkv.server.backup.export import Exports
 from raftkv.server.settings import Address, check_name
 from raftkv.server.split_commands import GrowthCommands
 from raftkv.server.status import StatusReporter
@@ -145,10 +146,7 @@ class AdminCommands:
         progress = self._replica.raft.progress().get(member.id)
         incarnation = progress.incarnation if progress is not None else 0
         if incarnation in (0, member.incarnation):
-            raise InvalidRequest(
-                f"no replacement for {member.id} is connected: "
-                "start it with an empty data directory and --join, then replace it"
-            )
+            raise InvalidRequest(no_replacement(self._reporter.status().node(member.id)))
         return Member(member.id, incarnation)
 
 
