@@ -214,6 +214,8 @@ class Handshake:
         """Why the handshake failed, or None. Once set, send the last returned bytes and close the connection."""
         self.peer: Hello | None = None
         """The other side's Hello, once it is authenticated."""
+        self.misdirected: Hello | None = None
+        """The unauthenticated Hello of a dialer from this cluster that was refused, and wanted another member."""
         self.own = own
         self._secret = secret
         self._secrets = (secret, *other_secrets)
@@ -277,6 +279,9 @@ class Handshake:
         ):
             self._foreign = hello
         elif (reason := self._refusal_reason(hello)) is not None:
+            wants_other = hello.to != self.own.node and hello.to.isprintable()
+            if wants_other and self._dialed is None and hello.cluster_id == self.own.cluster_id:
+                self.misdirected = hello
             return self.refuse(reason)
         self._candidate = hello
         if self._dialed is None:

@@ -16,7 +16,8 @@ from raftkv.codec.frames import Stream
 from raftkv.codec.group_messages import GroupMessage, Relay, encode_group_message
 from raftkv.codec.handshake import KIND_GROUP_MESSAGE, Hello
 from raftkv.errors import InvalidSettings
-from raftkv.server.peer_transport import MAX_PUBSUB_BACKLOG_BYTES, Dialed, PeerNetwork
+from raftkv.server.peer_connection import MAX_PUBSUB_BACKLOG_BYTES, Dialed
+from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address
 
 IDLE_SECONDS: Final = 60.0

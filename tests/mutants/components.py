@@ -44,7 +44,7 @@ from raftkv.router.overload.control import REFUSED, OverloadControl
 from raftkv.router.pubsub import feature as pubsub
 from raftkv.router.replicated import proposer
 from raftkv.router.replicated.reads import ReadScheduler
-from raftkv.server import peer_transport
+from raftkv.server import peer_link
 from raftkv.server.client_listener import ClientServer
 from raftkv.sim.env.store import ModelStore
 from raftkv.storage import identity
@@ -603,7 +603,7 @@ def client_reply_off_is_refused(patch: pytest.MonkeyPatch) -> None:
 )
 def a_newer_process_replaces_a_connected_node(patch: pytest.MonkeyPatch) -> None:
     """A newer process always replaces a connected node of the same name, even from another machine."""
-    patch.setattr(peer_transport._Link, "objection", lambda link, hello: None)
+    patch.setattr(peer_link.Link, "objection", lambda link, hello: None)
 
 
 @plant("autopilot-min-voters", by=Checks((test_autopilot.test_member_that_cannot_be_removed_is_shown_with_the_reason,)))

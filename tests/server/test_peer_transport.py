@@ -29,7 +29,7 @@ from raftkv.codec.peer_messages import (
 )
 from raftkv.raft.messages import Heartbeat, InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
-from raftkv.server import peer_transport
+from raftkv.server import peer_connection, peer_link, peer_transport
 from raftkv.server.peer_transport import SILENCE_SECONDS, NodeInfo
 from raftkv.server.settings import Address
 from tests.server.conftest import Run
@@ -208,7 +208,7 @@ def test_a_message_that_may_not_come_is_refused(run: Run, value: PeerMessage) ->
 
 def test_unauthenticated_connections_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Connections that prove nothing do not keep others out: beyond the bound the oldest is ended."""
-    monkeypatch.setattr(peer_transport, "HANDSHAKE_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_connection, "HANDSHAKE_SECONDS", 3600.0)
 
     async def main() -> None:
         one = Node(facts("n1"))
@@ -228,7 +228,7 @@ def test_unauthenticated_connections_are_bounded(run: Run, monkeypatch: pytest.M
 
 def test_a_handshake_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client that connects and says nothing is disconnected, on either side of the connection."""
-    monkeypatch.setattr(peer_transport, "HANDSHAKE_SECONDS", 0.05)
+    monkeypatch.setattr(peer_connection, "HANDSHAKE_SECONDS", 0.05)
 
     async def main() -> None:
         one = Node(facts("n1"))
@@ -250,8 +250,8 @@ def test_a_handshake_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_node_that_dials_is_dialed_at_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that comes back is connected without waiting for the pause between two attempts."""
-    monkeypatch.setattr(peer_transport, "FIRST_RETRY_SECONDS", 3600.0)
-    monkeypatch.setattr(peer_transport, "LAST_RETRY_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_link, "FIRST_RETRY_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_link, "LAST_RETRY_SECONDS", 3600.0)
 
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as reserved:
@@ -273,18 +273,18 @@ def test_a_node_that_dials_is_dialed_at_once(run: Run, monkeypatch: pytest.Monke
 
 def test_an_unreachable_node_is_logged_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """However often it is dialed in vain, the log says so once."""
-    monkeypatch.setattr(peer_transport, "FIRST_RETRY_SECONDS", 0.001)
-    monkeypatch.setattr(peer_transport, "LAST_RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(peer_link, "FIRST_RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(peer_link, "LAST_RETRY_SECONDS", 0.001)
     dials: list[str] = []
-    connect = peer_transport._Link._connect
+    connect = peer_link.Link._connect
 
-    async def count(link: peer_transport._Link, connection: peer_transport._Outgoing, address: Address) -> None:
+    async def count(link: peer_link.Link, connection: peer_connection.Outgoing, address: Address) -> None:
         await connect(link, connection, address)
         dials.append(connection.reason)
         if len(dials) == 20:
             many.set()
 
-    monkeypatch.setattr(peer_transport._Link, "_connect", count)
+    monkeypatch.setattr(peer_link.Link, "_connect", count)
     many = asyncio.Event()
 
     async def main() -> None:
@@ -701,7 +701,7 @@ def test_published_messages_take_little_of_a_queue(run: Run) -> None:
             sent += 1
             assert sent < 640
         assert not one.network.send("n2", Publish(b"c", b"small"))
-        assert one.network.queued_bytes("n2") <= peer_transport.MAX_PUBSUB_QUEUE_BYTES + (1 << 20) + 100
+        assert one.network.queued_bytes("n2") <= peer_connection.MAX_PUBSUB_QUEUE_BYTES + (1 << 20) + 100
         assert one.network.messages_dropped == 2
         assert [event["event"] for event in one.logged].count("message_dropped") == 1
         assert one.network.send("n2", chunk(0, 1 << 20))

@@ -1,0 +1,331 @@
+"""One connection between two nodes: its handshake, its send queue, and the checks on what it delivers.
+
+A connection carries messages from the dialer to the acceptor. One that a reader has dialed carries them both ways, if the
+acceptor `serves_readers`. `peer_link` pairs the connections, and `peer_transport` states the guarantees.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING, cast
+
+from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Payload
+from raftkv.codec.group_messages import decode_group_message
+from raftkv.codec.handshake import (
+    KIND_GROUP_MESSAGE,
+    KIND_MESSAGE,
+    MAX_HANDSHAKE_BYTES,
+    Hello,
+)
+from raftkv.codec.peer_messages import PeerMessage, Publish, SnapshotOffer, decode_message, encode_message, stream_of
+from raftkv.errors import ProtocolError
+from raftkv.net.addresses import reach
+from raftkv.raft.messages import InstallSnapshot, MessageBase
+from raftkv.raft.types import Incarnation, NodeId
+from raftkv.server.settings import Address
+from raftkv.server.sockets import keep_alive, limit_unsent_bytes
+from raftkv.server.tls_port import dial_peer
+
+if TYPE_CHECKING:
+    from raftkv.server.peer_link import Link
+    from raftkv.server.peer_transport import PeerNetwork
+
+CONNECT_SECONDS = 2.0
+HANDSHAKE_SECONDS = 3.0
+MAX_GROUP_LINKS = 4096
+"""The limit on connections from other groups (`group_links`). Another one closes the oldest."""
+
+UNSENT_BYTES = 64 << 10
+"""The approximate limit on unsent bytes in the kernel. Data that is held back can still be overtaken."""
+WRITE_BYTES = 64 << 10
+"""The frame size, and roughly the size of one write. A heartbeat may wait for this plus `UNSENT_BYTES`, so on a slow
+link a larger size would cause elections during a large write."""
+
+MAX_PUBSUB_QUEUE_BYTES = 4 << 20
+"""Pub/sub messages to a peer are dropped while more than this is queued for it in single frames. They may be lost, and
+must not delay the messages after them."""
+
+MAX_PUBSUB_BACKLOG_BYTES = 72 << 20
+"""The same limit for everything that is queued. A message still passes after the longest entry and the longest message."""
+
+SILENCE_SECONDS = 5
+"""TCP closes a connection whose other end has acknowledged nothing for this long."""
+
+
+class Connection(asyncio.Protocol):
+    """What dialed and accepted connections share."""
+
+    dialed: NodeId | None = None
+    is_group_link = False
+
+    def __init__(self, network: PeerNetwork) -> None:
+        self.network = network
+        self.transport: asyncio.Transport = cast(asyncio.Transport, None)  # set by connection_made
+        self.hello: Hello | None = None
+        """The authenticated peer, once the handshake is complete."""
+        self.reason = "the connection broke"
+        """Why the connection ended, or the default if it has not."""
+        self.ended = False
+        self.gone = asyncio.Event()
+        """Set when the transport is closed, with its buffer written or discarded."""
+        self._decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
+        self._handshake = network.group_handshake() if self.is_group_link else network.handshake(self.dialed)
+        self._timer: asyncio.TimerHandle | None = None
+        self.sender = FrameSender(network.info.group, part_bytes=WRITE_BYTES)
+        self.paused = False
+        """Whether the transport's write buffer is full."""
+        self._route: tuple[NodeId, Incarnation, NodeId] | None = None
+        """The sender, incarnation and receiver that every Raft message on this connection must have. None if it only sends."""
+        self.last_received_s = time.monotonic()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        if self.ended:
+            self.transport.abort()
+            return
+        self.transport.set_write_buffer_limits(high=UNSENT_BYTES)
+        keep_alive(transport, SILENCE_SECONDS)
+        limit_unsent_bytes(transport, UNSENT_BYTES, SILENCE_SECONDS * 1000)
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(HANDSHAKE_SECONDS, self.end, "the handshake took too long")
+        self._write(self._handshake.begin())
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if exc is not None:
+            self.reason = str(exc) or type(exc).__name__
+        self._finish()
+        self.gone.set()
+
+    def eof_received(self) -> None:
+        self.end("the other side closed the connection")
+
+    def data_received(self, data: bytes) -> None:
+        if self.ended:
+            return
+        try:
+            for payload in self._decoder.feed(data):
+                if self.hello is not None and not self.ended:
+                    self.received(payload, self.hello)
+                elif not self.ended:
+                    self._shake_hands(payload)
+        except ProtocolError as error:
+            self.network.refused(self, str(error))
+            self.end(str(error))
+
+    def _shake_hands(self, payload: Payload) -> None:
+        handshake = self._handshake
+        self._write(handshake.receive(payload))
+        if handshake.refusal is not None:
+            if handshake.misdirected is None:
+                self.network.refused(self, handshake.refusal)
+            else:
+                self.network.misdirected(self, handshake.misdirected)
+            self.reason = handshake.refusal
+            self._finish()
+            self.transport.close()
+        elif handshake.peer is not None and (
+            self.is_group_link or (self.dialed is None and handshake.peer.is_group_link)
+        ):
+            self.is_group_link = True
+            self._open(handshake.peer)
+        elif handshake.peer is not None and handshake.peer.is_other_epoch(handshake.own):
+            self.network.met_other_epoch(handshake.peer)
+            self.reason = "it belongs to another epoch of the cluster"
+            self._finish()
+            self.transport.close()  # not abort: the peer must receive this node's proof
+        elif handshake.peer is not None and not handshake.peer.is_inquiry:
+            objection = self.network.objection(handshake.peer)
+            if objection is not None:
+                self.end(objection)
+                return
+            self._open(handshake.peer)
+
+    def _open(self, hello: Hello) -> None:
+        self.hello = hello
+        self._decoder.max_payload_bytes = MAX_PAYLOAD_BYTES
+        self._stop_timer()
+        self.opened(hello)
+
+    def end(self, reason: str) -> None:
+        """Abort the connection."""
+        if not self.ended:
+            self.reason = reason
+            self._finish()
+            self.transport.abort()
+
+    def _finish(self) -> None:
+        if not self.ended:
+            self.ended = True
+            self._stop_timer()
+            self.lost()
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _write(self, data: bytes) -> None:
+        if data:
+            self.transport.write(data)
+
+    def pause_writing(self) -> None:
+        self.paused = True
+
+    def resume_writing(self) -> None:
+        self.paused = False
+        self.flush()
+
+    def flush(self) -> None:
+        """Write queued data until the transport's buffer is full."""
+        while not (self.paused or self.ended):
+            data = self.sender.take(WRITE_BYTES)
+            self.transport.write(data)
+            if len(data) < WRITE_BYTES:  # the queue is empty
+                return
+
+    def queue(self, node: NodeId, value: PeerMessage) -> bool:
+        """Queue `value` for the peer `node`. Return False if it was dropped."""
+        if type(value) is Publish and self._is_congested():
+            self.network.message_dropped(node)
+            return False
+        try:
+            return self.sender.queue(KIND_MESSAGE, stream_of(value), encode_message(value))
+        except ValueError as error:
+            self.network.events.error("peer_value_too_large", peer=node, kind=type(value).__name__, reason=str(error))
+            return False
+
+    def _is_congested(self) -> bool:
+        queued = self.sender.queued_bytes
+        return queued - self.sender.split_bytes > MAX_PUBSUB_QUEUE_BYTES or queued > MAX_PUBSUB_BACKLOG_BYTES
+
+    def close(self) -> None:
+        """Pass everything queued to the transport, and close once it has been written."""
+        while self.hello is not None and self.sender and not self.ended:
+            self.transport.write(self.sender.take(WRITE_BYTES))
+        self.reason = "this node is stopping"
+        self._finish()
+        self.transport.close()
+
+    def _accept_messages(self, hello: Hello) -> None:
+        self._route = (hello.node, hello.incarnation, self.network.info.node)
+
+    def opened(self, hello: Hello) -> None:
+        """Handle the completion of the handshake."""
+        raise NotImplementedError
+
+    def received(self, payload: Payload, hello: Hello) -> None:
+        """Handle a payload that arrives after the handshake."""
+        if self._route is None:
+            raise ProtocolError(f"node {hello.node} sent a message on the connection that was dialed to it")
+        if self.is_group_link or payload.kind != KIND_MESSAGE or payload.group != hello.group:
+            raise ProtocolError(f"node {hello.node} sent a payload of kind {payload.kind} for group {payload.group}")
+        value = decode_message(payload.data)
+        if type(value) is InstallSnapshot:
+            raise ProtocolError(f"node {hello.node} sent an InstallSnapshot that is not in an offer")
+        message = value.message if type(value) is SnapshotOffer else value
+        if isinstance(message, MessageBase) and (message.sender, message.incarnation, message.to) != self._route:
+            raise ProtocolError(
+                f"node {hello.node} (incarnation {hello.incarnation}) sent a message of {message.sender} "
+                f"(incarnation {message.incarnation}) to {message.to}"
+            )
+        self.last_received_s = time.monotonic()
+        self.network.on_message(hello.node, value)
+
+    def lost(self) -> None:
+        """Handle the end of the connection. Called once."""
+        raise NotImplementedError
+
+
+class Dialed(Connection):
+    """A connection that this node dials."""
+
+    def __init__(self, network: PeerNetwork) -> None:
+        super().__init__(network)
+        self.done = asyncio.Event()
+
+    async def connect(self, address: Address) -> None:
+        """Connect to `address`. On failure, mark the connection as ended, with the reason."""
+
+        async def dial(host: str, port: int) -> None:
+            if self.transport is not None:
+                raise TimeoutError  # the previous address connected just as it timed out
+            await dial_peer(self.network.tls, address.host, self, host, port)
+
+        try:
+            await reach(address.host, address.port, CONNECT_SECONDS, dial)
+        except (OSError, UnicodeError) as error:
+            self.reason = str(error) or f"no answer within {CONNECT_SECONDS:g} s"
+            self.ended = True
+            self.done.set()
+            if self.transport is not None:
+                self.transport.abort()
+
+    def lost(self) -> None:
+        self.done.set()
+
+
+class Outgoing(Dialed):
+    """Carries the messages to `link.node`."""
+
+    def __init__(self, network: PeerNetwork, link: Link) -> None:
+        self.dialed = link.node
+        super().__init__(network)
+        self._link = link
+
+    def opened(self, hello: Hello) -> None:
+        own = self._handshake.own
+        if hello.is_reader and own.serves_readers:
+            self._link.waits_for_reader = True
+            self.end("a reader makes the connection itself")
+            return
+        self._link.outgoing_opened(self, hello)
+        if own.is_reader and hello.serves_readers:
+            self._accept_messages(hello)
+            self._link.incoming_opened(self, hello)
+
+    def lost(self) -> None:
+        super().lost()
+        self._link.lost(self)
+
+
+class Incoming(Connection):
+    """A connection that a peer dialed. It carries that peer's messages."""
+
+    _link: Link | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self.network.handshake_started(self)
+
+    def opened(self, hello: Hello) -> None:
+        self.network.handshake_ended(self)
+        self._accept_messages(hello)
+        if self.is_group_link:
+            self.network.from_groups[self] = None
+            if len(self.network.from_groups) > MAX_GROUP_LINKS:
+                next(iter(self.network.from_groups)).end("too many links from other groups")
+            return
+        own = self._handshake.own
+        if own.is_reader and hello.serves_readers:
+            self.close()
+            self.network.dial_back(hello)
+            return
+        link = self._link = self.network.link(hello)
+        if link is not None:  # otherwise the handshake would have been refused
+            link.waits_for_reader = hello.is_reader and own.serves_readers
+            link.incoming_opened(self, hello)
+            if link.waits_for_reader:
+                link.outgoing_opened(self, hello)
+
+    def received(self, payload: Payload, hello: Hello) -> None:
+        if self.is_group_link and payload.kind == KIND_GROUP_MESSAGE:
+            self.network.on_group_message(decode_group_message(payload.data))
+        else:
+            super().received(payload, hello)
+
+    def lost(self) -> None:
+        self.network.handshake_ended(self)
+        self.network.from_groups.pop(self, None)
+        if self._link is not None:
+            self._link.lost(self)
