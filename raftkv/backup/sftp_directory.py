@@ -9,7 +9,7 @@ from __future__ import annotations
 import stat
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import BinaryIO, cast
+from typing import BinaryIO, Self, cast
 
 from paramiko import SFTPAttributes, sftp
 
@@ -19,7 +19,14 @@ from raftkv.backup.sftp_requests import FSYNC, Request
 
 
 class SftpDirectory(RemoteDirectory):
-    """Its files are private, and are synced if the server offers that. Not thread-safe."""
+    """Its files are private, and are synced if the server offers that. All threads share one connection."""
+
+    def for_thread(self) -> Self:
+        return self
+
+    def disconnect(self) -> None:
+        """Close the connection. Requests in other threads then fail."""
+        self._system.ftp.get_channel().get_transport().close()
 
     def _send(self, command: int, *arguments: object) -> Request:
         return Request(self._system.ftp, command, *arguments)
@@ -64,6 +71,10 @@ class SftpDirectory(RemoteDirectory):
             if isinstance(error, PermissionError | ConnectionError | TimeoutError):
                 raise
 
+    def _size(self, name: str) -> int | None:
+        reply = self._send(sftp.CMD_STAT, f"{self._path}/{name}").wait(sftp.CMD_ATTRS)
+        return cast("int | None", SFTPAttributes._from_msg(reply).st_size)
+
     def read(self, name: str) -> AbstractContextManager[BinaryIO]:
         return cast(BinaryIO, SftpReader(self._system.ftp, f"{self._path}/{name}"))
 
@@ -94,7 +105,9 @@ class SftpDirectory(RemoteDirectory):
         """As with a local backup, only the last directory is private, and an existing one keeps its mode."""
         if self._path and not self.exists():
             self.parent()._make(0o777)
-            self._system.ftp.mkdir(self._path, mode)
+            attributes = SFTPAttributes()
+            attributes.st_mode = mode
+            self._send(sftp.CMD_MKDIR, self._path, attributes).wait()
             self.parent()._sync()
 
     def _sync(self) -> None:
@@ -114,3 +127,8 @@ class SftpDirectory(RemoteDirectory):
     def delete(self, name: str) -> None:
         with suppress(FileNotFoundError):
             self._send(sftp.CMD_REMOVE, f"{self._path}/{name}").wait()
+
+    def delete_if_empty(self) -> None:
+        if self._path and not self.names():
+            with suppress(OSError):
+                self._send(sftp.CMD_RMDIR, self._path).wait()

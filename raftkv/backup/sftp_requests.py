@@ -1,4 +1,4 @@
-"""Makes single SFTP requests, several of which may be in flight.
+"""Makes single SFTP requests, several of which may be in flight, from any number of threads.
 
 paramiko raises `EOFError` both at the end of a file or listing and for a lost connection. Here it means only the first.
 This needs the private methods of `SFTPClient` that paramiko's own files use.
@@ -6,11 +6,12 @@ This needs the private methods of `SFTPClient` that paramiko's own files use.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from paramiko import Message, SFTPClient, SFTPError, sftp
+from paramiko import Channel, Message, SFTPClient, SFTPError, sftp
 
 from raftkv.backup import transfers
 
@@ -24,10 +25,34 @@ class Unsupported(OSError):
 
 
 class Session(SFTPClient):  # type: ignore[misc]
-    """An SFTP session that knows whether the server offers fsync. It ends when a request stalls."""
+    """An SFTP session that knows whether the server offers fsync. It ends when a request stalls.
+
+    Use it only through `Request`. paramiko's own methods would take the replies of other threads.
+    """
 
     offers_fsync = False
     on_progress: transfers.OnProgress
+
+    def __init__(self, channel: Channel) -> None:
+        self._sending = threading.Lock()
+        self._received = threading.Condition()
+        self._has_reader = False
+        super().__init__(channel)
+
+    def receive_until(self, is_answered: Callable[[], bool]) -> None:
+        """Wait for a reply. One of the waiting threads at a time reads for all of them."""
+        while True:
+            with self._received:
+                self._received.wait_for(lambda: is_answered() or not self._has_reader)
+                if is_answered():
+                    return
+                self._has_reader = True
+            try:
+                self._read_response()
+            finally:
+                with self._received:
+                    self._has_reader = False
+                    self._received.notify_all()
 
     def _read_packet(self) -> tuple[int, bytes]:
         with self._connection_errors():
@@ -37,7 +62,7 @@ class Session(SFTPClient):  # type: ignore[misc]
         return kind, data
 
     def _send_packet(self, kind: int, packet: Message) -> None:
-        with self._connection_errors():
+        with self._sending, self._connection_errors():
             super()._send_packet(kind, packet)
 
     @contextmanager
@@ -67,7 +92,7 @@ class Request:
     def wait(self, expected: int = sftp.CMD_STATUS) -> Message:
         """Return the reply. Raises `OSError` if the request failed, and `EOFError` at the end of a file or listing."""
         while self._reply is None:
-            self._client._read_response()
+            self._client.receive_until(lambda: self._reply is not None)
         kind, message = self._reply
         if kind == sftp.CMD_STATUS:
             self._check_status(message.get_int(), message.get_binary().decode(errors="replace"))
@@ -88,4 +113,4 @@ class Request:
                 raise PermissionError(text)
             case sftp.SFTP_OP_UNSUPPORTED | sftp.SFTP_BAD_MESSAGE:  # OpenSSH's codes for ENOSYS and EINVAL
                 raise Unsupported(text)
-        raise OSError(text)
+        raise OSError(f"{text} (SFTP status {code})".lstrip())

@@ -8,19 +8,23 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from queue import SimpleQueue
 from typing import Final, TypeVar
 
-from raftkv.backup.location import Location, reported
+from raftkv.backup.location import Location
 from raftkv.threads import NodeThread
 
 THREADS = 8
-"""OpenSSH begins to refuse connections when 10 log in at once."""
 _ITEMS_PER_THREAD: Final = 8
-"""Fewer do not repay a new connection. The threads of an S3 client share its connections."""
+"""Fewer do not repay a new connection, which a store such as FTP needs for each thread."""
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
+
+
+class _NotConnected(Exception):
+    """A thread has got no connection of its own, so the caller makes the request."""
 
 
 def in_parallel(
@@ -32,31 +36,39 @@ def in_parallel(
         yield from (request(location, item) for item in items)
         return
     jobs: SimpleQueue[tuple[_Item, Future[_Result]] | None] = SimpleQueue()
-    pending: deque[Future[_Result]] = deque()
+    pending: deque[tuple[_Item, Future[_Result]]] = deque()
 
     def work() -> None:
         own = None
+        with suppress(Exception):  # the server may limit connections, and each file system raises its own types
+            own = location.for_thread()
         for item, future in iter(jobs.get, None):
             if future.set_running_or_notify_cancel():
                 try:
-                    with reported(location, "open"):
-                        own = own or location.for_thread()
+                    if own is None:
+                        raise _NotConnected
                     future.set_result(request(own, item))
                 except Exception as error:
                     future.set_exception(error)
+
+    def next_result() -> _Result:
+        item, future = pending.popleft()
+        with suppress(_NotConnected):
+            return future.result()
+        return request(location, item)
 
     try:
         for _ in range(threads):
             NodeThread(target=work, name="raftkv-backup-request", daemon=True).start()
         for item in items:
-            pending.append(Future())
-            jobs.put((item, pending[-1]))
+            pending.append((item, Future()))
+            jobs.put(pending[-1])
             if len(pending) == 2 * threads:
-                yield pending.popleft().result()
+                yield next_result()
         while pending:
-            yield pending.popleft().result()
+            yield next_result()
     finally:
-        for future in pending:
+        for _, future in pending:
             future.cancel()
         for _ in range(threads):
             jobs.put(None)
