@@ -6,7 +6,8 @@ pages           the data file: batches of rows, compressed and optionally encryp
 encryption      keys derived from a passphrase
 location        the directory of a backup, on this machine or at an fsspec URL
 remote          such a directory in any fsspec file system
-transfers       the limits on the size of a file, and on the time without progress
+transfers       the limits on the size of a file, the time without progress, and retries
+store_errors    the codes and messages of the stores' errors
 urls            checking a URL, and connecting to it
 redaction       hiding the secrets of a URL
 s3              a directory in an S3 bucket
@@ -22,10 +23,11 @@ download        reading the rows from a node, over its client port
 retention       the names of scheduled backups, and deleting the old ones
 child           the process in which a node writes scheduled backups to a URL
 requests        what the node asks of that process
+at_exit         when an exiting program needs such a process
 watchdog        the limit on a backup's time without progress
 restore         filling an empty data directory from a backup
 ==============  ==========================================================================
 
-A node's side is in `raftkv.server.backup_export` and `raftkv.server.backup_schedule`. What a restore changes in the
+A node's side is in `raftkv.server.backup`. What a restore changes in the
 state is in `raftkv.kv.restore`.
 """

@@ -10,12 +10,9 @@ import shlex
 from contextlib import AbstractContextManager, suppress
 from typing import Any, BinaryIO, NamedTuple, Self
 
-from raftkv.backup.transfers import MAX_FILE_BYTES, OnProgress, read_whole
+from raftkv.backup.store_errors import s3_error_code, s3_failure
+from raftkv.backup.transfers import MAX_FILE_BYTES, OnProgress, Retries, read_whole
 from raftkv.backup.urls import no_warning, open_file_system
-
-
-class MissingBucket(OSError):
-    """The store says that the bucket does not exist. A writer may go on, because some stores create it at the first write."""
 
 
 class Entry(NamedTuple):
@@ -23,21 +20,6 @@ class Entry(NamedTuple):
 
     is_directory: bool
     size: int = 0
-
-
-def s3_error_code(error: BaseException) -> str:
-    """Return the code of the reply that s3fs has translated into `error`, if any. Without XML, it is the HTTP status."""
-    match getattr(error.__cause__, "response", None):
-        case {"Error": {"Code": str(code)}}:
-            return code
-    return ""
-
-
-def s3_failure(error: FileNotFoundError) -> OSError:
-    """Return what to raise for a 404 that does not mean a missing file."""
-    code = s3_error_code(error)
-    kind = MissingBucket if code == "NoSuchBucket" else OSError
-    return kind(str(error) if code in str(error) else f"{error} ({code})")
 
 
 class _Upload:
@@ -84,6 +66,7 @@ class RemoteDirectory:
 
     def __init__(self, system: Any, path: str, shown: str, argument: str, url: str, on_progress: OnProgress) -> None:
         self._on_progress = on_progress
+        self._retries = Retries()
         self._url = url
         self._system = system
         self._path = path
@@ -99,7 +82,18 @@ class RemoteDirectory:
         return shlex.quote(self._argument)
 
     def _at(self, path: str, shown: str, argument: str) -> Self:
-        return type(self)(self._system, path, shown, argument, self._url, self._on_progress)
+        other = type(self)(self._system, path, shown, argument, self._url, self._on_progress)
+        other._retries = self._retries
+        return other
+
+    def with_retries(self, retries: Retries) -> Self:
+        """Return the same directory on the same connection, with other limits."""
+        other = self._at(self._path, self._shown, self._argument)
+        other._retries = retries
+        return other
+
+    def disconnect(self) -> None:
+        """Do nothing: fsspec has no method for this, and a file system disconnects when it is collected."""
 
     def child(self, name: str) -> Self:
         return self._at(f"{self._path}/{name}", f"{self._shown}/{name}", f"{self._argument}/{name}")
@@ -121,7 +115,11 @@ class RemoteDirectory:
 
     def get(self, name: str, max_bytes: int = MAX_FILE_BYTES) -> bytes:
         with self.read(name) as file:
-            return read_whole(file, lambda: self._system.size(f"{self._path}/{name}"), max_bytes)
+            return read_whole(file, lambda: self._size(name), max_bytes)
+
+    def _size(self, name: str) -> int | None:
+        size: int | None = self._system.size(f"{self._path}/{name}")
+        return size
 
     def put(self, name: str, data: bytes) -> None:
         with _Upload(self._system.open(f"{self._path}/{name}", "wb")) as file:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
-from raftkv.backup.location import Location, existing, locate, no_warning
+from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, no_warning
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
 from raftkv.codec.origin import Origin
@@ -29,6 +30,22 @@ class Destination(Struct, frozen=True):
     ) -> BackupSet:
         """Return the backups, in this process. The arguments and errors are those of `locate`."""
         return self.at(locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress))
+
+    @contextmanager
+    def opened(
+        self,
+        warn: Callable[[str], None],
+        on_progress: Callable[[], None],
+        is_stopping: Callable[[], bool],
+        connected: Location | None = None,
+    ) -> Iterator[BackupSet]:
+        """Like `open`, but disconnect afterwards. `connected` is `where`, if that is open already."""
+        location = connected or locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress)
+        try:
+            yield self.at(limit_retries(location, is_stopping=is_stopping))
+        finally:
+            if connected is None:
+                disconnect(location)
 
     def at(self, location: Location) -> BackupSet:
         """Like `open`, if `where` is open already."""

@@ -11,9 +11,10 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from typing import Any, BinaryIO, Final, cast
 
-from raftkv.backup.remote import Entry, MissingBucket, RemoteDirectory, s3_error_code, s3_failure
+from raftkv.backup.remote import Entry, RemoteDirectory
 from raftkv.backup.s3_files import S3Reader, S3Writer
 from raftkv.backup.s3_requests import Bucket
+from raftkv.backup.store_errors import MissingBucket, s3_error_code, s3_failure
 from raftkv.backup.transfers import MAX_FILE_BYTES, read_whole
 
 _LISTING_FIELDS: Final = frozenset({"Name", "KeyCount", "IsTruncated", "Contents", "CommonPrefixes"})
@@ -25,7 +26,7 @@ class S3Directory(RemoteDirectory):
 
     @cached_property
     def _requests(self) -> Bucket:
-        return Bucket(self._system, self._system.split_path(self._path)[0], self._on_progress)
+        return Bucket(self._system, self._system.split_path(self._path)[0], self._on_progress, self._retries)
 
     @cached_property
     def _prefix(self) -> str:

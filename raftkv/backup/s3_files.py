@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from io import BytesIO
-from typing import Any, Self
+from typing import Any, Final, Self
 
-from raftkv.backup.s3_requests import ATTEMPTS, Bucket, is_transient
+from raftkv.backup.s3_requests import Bucket, is_connection_error
 from raftkv.backup.transfers import CHUNK_BYTES
+
+_READ_ATTEMPTS: Final = 5
+"""How often in a row a download may break without delivering a byte."""
 
 
 class S3Writer:
@@ -116,11 +119,11 @@ class S3Reader:
 
     def _receive(self) -> bytes:
         """botocore raises an error if a body ends early."""
-        for _ in range(ATTEMPTS - 1):
+        for _ in range(_READ_ATTEMPTS - 1):
             try:
                 return bytes(self._bucket.run(self._body.read(CHUNK_BYTES)))
             except Exception as error:
-                if self.size is None or not is_transient(error):
+                if self.size is None or not is_connection_error(error):
                     raise
             self._resume(self.size)
         return bytes(self._bucket.run(self._body.read(CHUNK_BYTES)))

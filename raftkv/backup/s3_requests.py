@@ -1,12 +1,14 @@
 """Makes single requests to S3, with retries and a limit on the time without progress.
 
 s3fs supplies the credentials, the configuration and the event loop. Its own read timeout begins only once a request has
-been sent, so it does not end an upload that the store has stopped reading.
+been sent, so it does not end an upload that the store has stopped reading. botocore retries within each attempt,
+but how often depends on its version.
 """
 
 from __future__ import annotations
 
 import asyncio
+import random
 import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import wait
@@ -14,18 +16,20 @@ from io import BytesIO
 from typing import Any, Final, TypeVar
 
 import s3fs
+from botocore.exceptions import ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError
 
 from raftkv.backup import transfers
-from raftkv.backup.remote import s3_error_code, s3_failure
-
-ATTEMPTS: Final = 5
-"""As in s3fs. botocore also retries within each attempt."""
+from raftkv.backup.store_errors import s3_error_code, s3_failure, s3_status
 
 _LARGE_UPLOAD_BYTES: Final = 256 << 10
 _LARGE_UPLOAD_REPLY_S: Final = 55.0
 """Less than a stall, so that the upload is repeated if its reply was lost."""
 _POLL_S: Final = 0.25
-_TRANSIENT_CODES: Final = ("SlowDown", "XAmzContentSHA256Mismatch")
+_FIRST_PAUSE_S: Final = 0.1
+_LONGEST_PAUSE_S: Final = 2.0
+_TRANSIENT_STATUSES: Final = (408, 429, 500, 502, 503, 504)
+_TRANSIENT_CODES: Final = ("SlowDown", "InternalError", "RequestTimeout", "OperationAborted", "ThrottlingException")
+_NOT_CONNECTED: Final = (ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError)
 
 _Result = TypeVar("_Result")
 
@@ -33,24 +37,44 @@ _Result = TypeVar("_Result")
 class Bucket:
     """The requests to one bucket. They block, and are thread-safe."""
 
-    def __init__(self, system: Any, name: str, on_progress: transfers.OnProgress) -> None:
+    def __init__(self, system: Any, name: str, on_progress: transfers.OnProgress, retries: transfers.Retries) -> None:
         system.retries = 1  # s3fs would repeat an upload without rewinding its body
         self._system = system
         self._name = name
+        self._retries = retries
         self._on_progress = on_progress
         self._stall_s = max(transfers.STALL_S, system.config_kwargs.get("read_timeout") or 0)
         self.loop: asyncio.AbstractEventLoop = system.loop
 
     def call(self, method: str, body: bytes | None = None, **parameters: object) -> dict[str, Any]:
         """Return the reply to botocore's `method`. Raises `FileNotFoundError` only for the code NoSuchKey."""
-        for attempt in range(ATTEMPTS - 1):
+        first_failure_s, pause_s = None, _FIRST_PAUSE_S
+        while True:
             try:
                 return self._call_once(method, body, parameters)
             except Exception as error:
-                if not is_transient(error):
+                first_failure_s = first_failure_s or time.monotonic()
+                left_s = first_failure_s + self._retry_s(error) - time.monotonic()
+                if left_s <= 0 or not self._pause(min(left_s, random.uniform(pause_s / 2, pause_s))):
                     raise
-            time.sleep(0.1 * 2**attempt)
-        return self._call_once(method, body, parameters)
+            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+
+    def _retry_s(self, error: Exception) -> float:
+        """Return how long to repeat a request that fails with `error`."""
+        limit_s = transfers.BRIEF_RETRY_S if self._retries.brief else transfers.RETRY_S
+        code, is_throttled = s3_error_code(error), "reduce your request rate" in str(error)
+        if is_throttled or s3_status(error) in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES:
+            return limit_s
+        if is_connection_error(error):  # an endpoint that has never answered may be mistyped
+            return limit_s if self._system.has_answered else transfers.BRIEF_RETRY_S
+        return transfers.BRIEF_RETRY_S if code == "XAmzContentSHA256Mismatch" else 0.0
+
+    def _pause(self, pause_s: float) -> bool:
+        """Wait, and return whether the caller still wants the request."""
+        while pause_s > 0 and not self._retries.is_stopping():
+            time.sleep(min(pause_s, _POLL_S))
+            pause_s -= _POLL_S
+        return not self._retries.is_stopping()
 
     def _call_once(self, method: str, body: bytes | None, parameters: dict[str, object]) -> dict[str, Any]:
         stream = BytesIO(body or b"")
@@ -64,6 +88,7 @@ class Bucket:
             if s3_error_code(error) == "NoSuchKey":
                 raise
             raise s3_failure(error) from error.__cause__
+        self._system.has_answered = True
         return reply
 
     async def _request(self, method: str, parameters: dict[str, object]) -> Any:
@@ -100,9 +125,6 @@ def _allow_for_buffers(params: dict[str, Any], context: dict[str, Any], **_: obj
         context["read_timeout"] = _LARGE_UPLOAD_REPLY_S
 
 
-def is_transient(error: Exception) -> bool:
-    """Return whether s3fs would retry after `error`. A stalled request has had its time."""
-    if type(error) is TimeoutError:
-        return False
-    is_throttled = "reduce your request rate" in str(error)
-    return is_throttled or s3_error_code(error) in _TRANSIENT_CODES or isinstance(error, s3fs.core.S3_RETRYABLE_ERRORS)
+def is_connection_error(error: Exception) -> bool:
+    """Return whether the connection was refused or broke. A stalled request does not count: it has had its time."""
+    return type(error) is not TimeoutError and isinstance(error, (*_NOT_CONNECTED, *s3fs.core.S3_RETRYABLE_ERRORS))

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 STALL_S = 60.0
 """How long a request to S3 or SFTP may make no progress. Its total time has no limit."""
+
+RETRY_S = 30.0
+"""How long a request to S3 is repeated after its first transient failure."""
+BRIEF_RETRY_S = 2.0
+"""The same, if the caller has its own retries, or if a wrong setting could be the cause."""
 
 MAX_FILE_BYTES: Final = 2 << 30
 """The default limit for a file that is read into memory."""
@@ -19,6 +24,13 @@ OnProgress = Callable[[], None]
 
 def ignore_progress() -> None:
     """The default `OnProgress`."""
+
+
+class Retries(NamedTuple):
+    """What ends the retries of a request before `RETRY_S`."""
+
+    brief: bool = False
+    is_stopping: Callable[[], bool] = lambda: False
 
 
 class FileTooLarge(OSError):

@@ -6,8 +6,10 @@ syntax, which may hold a piece of the password.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable
+from functools import partial
 from importlib.util import find_spec
 from typing import Any, Final
 from urllib.parse import SplitResult, urlsplit
@@ -60,11 +62,11 @@ def check_url(url: str, *, what: str, load: bool) -> None:
 
 def _installation_advice(protocol: str) -> str:
     if protocol in _S3:
-        return "; install raftkv[s3]"
+        return "; run pip install s3fs"
     if protocol in _SFTP:
-        return "; install raftkv[sftp]"
+        return "; run pip install fsspec paramiko"
     if find_spec("fsspec") is None:
-        return "; install raftkv[fs]"
+        return "; run pip install fsspec"
     return ""
 
 
@@ -139,6 +141,11 @@ def is_s3_or_sftp(where: str) -> bool:
     return "://" in where and (is_s3(where) or is_sftp(where))
 
 
+def protocols_of(url: str) -> list[str]:
+    """Return the protocol of each link of `url`. The last is that of the store."""
+    return [link.partition("://")[0] for link in _CHAIN.split(url)]
+
+
 def no_warning(message: str) -> None:
     """The default for `warn`."""
 
@@ -169,6 +176,17 @@ def _open_s3(url: str) -> tuple[Any, str]:
     if not any("default_block_size" in settings for settings in configured):
         options["default_block_size"] = S3_BLOCK_BYTES
     system, path = fsspec.core.url_to_fs(url, **options)
+    system.has_answered = False
+    system.close_session = partial(_close_on_own_loop, system.close_session)
     if _has_tenant(path.partition("/")[0]):  # Ceph has such names, but botocore allows only Amazon's
         system.s3.meta.events.unregister("before-parameter-build.s3", validate_bucket_name)
     return system, path
+
+
+def _close_on_own_loop(close: Callable[..., None], loop: asyncio.AbstractEventLoop, client: object) -> None:
+    """s3fs's finalizer would close the client on whichever event loop the garbage collector interrupts, such as the node's."""
+    try:
+        asyncio.get_running_loop()
+        loop.call_soon_threadsafe(close, loop, client)
+    except RuntimeError:
+        close(loop, client)

@@ -64,7 +64,8 @@ def test_a_backup_only_lists_its_own_directory_and_writes(s3):
     assert requests == ["app/monday/", "PUT", "PUT"]
 
 
-def test_no_failure_of_any_page_is_an_empty_or_short_listing(s3, location):
+def test_no_failure_of_any_page_is_an_empty_or_short_listing(s3, location, monkeypatch):
+    monkeypatch.setattr(transfers, "RETRY_S", 0)
     for reply in PROXY_404, PROXY_200, (200, b""), _error(404, "NoSuchKey"), _error(403, "AccessDenied"), (502, b""):
         answer_next(s3, reply, reply, (200, FIRST_PAGE), reply)
         assert_fails(location.exists)

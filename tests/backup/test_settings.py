@@ -41,9 +41,9 @@ def test_an_unusable_destination_or_key_is_refused_before_the_start(tmp_path, li
     assert named in result.output
 
 
-@pytest.mark.parametrize(("url", "extra"), [("s3://bucket", "s3"), ("sftp://127.0.0.1/a", "sftp")])
+@pytest.mark.parametrize(("url", "packages"), [("s3://bucket", "s3fs"), ("sftp://127.0.0.1/a", "fsspec paramiko")])
 @pytest.mark.long
-def test_a_missing_package_is_found(tmp_path, url, extra):
+def test_a_missing_package_is_found(tmp_path, url, packages):
     """Here s3fs is installed, but lacks a package of its own."""
     (tmp_path / "node.toml").write_text(NODE + f'backup_to = "{url}"')
     program = "import sys; sys.modules.update(aiobotocore=None, paramiko=None); import raftkv_cli.main as m; m.main()"
@@ -51,4 +51,4 @@ def test_a_missing_package_is_found(tmp_path, url, extra):
         [sys.executable, "-c", program, "config", "check", "--config", tmp_path / "node.toml"], check=False
     )
     assert done.returncode == 1
-    assert f"raftkv[{extra}]" in done.stdout
+    assert f"pip install {packages}" in " ".join(done.stdout.split())
