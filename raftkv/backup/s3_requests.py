@@ -19,7 +19,7 @@ import s3fs
 from botocore.exceptions import ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError
 
 from raftkv.backup import transfers
-from raftkv.backup.store_errors import s3_error_code, s3_failure, s3_status
+from raftkv.backup.store_errors import describe, s3_error_code, s3_failure, s3_status
 
 _LARGE_UPLOAD_BYTES: Final = 256 << 10
 _LARGE_UPLOAD_REPLY_S: Final = 55.0
@@ -55,7 +55,10 @@ class Bucket:
             except Exception as error:
                 first_failure_s = first_failure_s or time.monotonic()
                 left_s = first_failure_s + self._retry_s(error) - time.monotonic()
-                if left_s <= 0 or not self._pause(min(left_s, random.uniform(pause_s / 2, pause_s))):
+                if left_s <= 0:
+                    raise
+                self._retries.on_retry(describe(error))
+                if not self._pause(min(left_s, random.uniform(pause_s / 2, pause_s))):
                     raise
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
@@ -95,7 +98,12 @@ class Bucket:
         if "Body" in parameters and "read_timeout" not in self._system.config_kwargs:
             client = await self._system.set_session()
             client.meta.events.register("before-parameter-build.s3", _allow_for_buffers, unique_id=__name__)
-        return await self._system._call_s3(method, self._system.req_kw, Bucket=self._name, **parameters)
+        try:
+            return await self._system._call_s3(method, self._system.req_kw, Bucket=self._name, **parameters)
+        except TimeoutError as error:
+            if s3_error_code(error):  # asyncio would copy this type without its cause, which has the code
+                raise OSError(str(error)) from error.__cause__
+            raise
 
     def run(
         self, request: Coroutine[Any, Any, _Result], sent: Callable[[], int] = lambda: 0, *, is_limited: bool = True

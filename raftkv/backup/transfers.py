@@ -27,10 +27,11 @@ def ignore_progress() -> None:
 
 
 class Retries(NamedTuple):
-    """What ends the retries of a request before `RETRY_S`."""
+    """How a caller limits and observes the retries of its requests. `on_retry` gets the reason before each pause."""
 
     brief: bool = False
     is_stopping: Callable[[], bool] = lambda: False
+    on_retry: Callable[[str], None] = lambda reason: None
 
 
 class FileTooLarge(OSError):

@@ -28,6 +28,8 @@ class SftpServer(ThreadingTCPServer):
         self.client_key, self.max_file_bytes, self.connections = None, float("inf"), set()
         self.further_host_keys, self.passwords = [], []
         self.max_read_bytes, self.reads = float("inf"), 0
+        self.allows_one_attempt = False
+        """Whether it hangs up at a connection's second attempt to log in, as Go's servers do with paramiko."""
         self.denied = ()
         """The beginnings of the paths that are another account's."""
         self.offers_fsync, self.synced_sizes = False, []
@@ -41,6 +43,8 @@ class SftpServer(ThreadingTCPServer):
 
 
 class _Connection(BaseRequestHandler, paramiko.ServerInterface):
+    has_attempted = False
+
     def handle(self):
         self.server.connections.add(self)
         with paramiko.Transport(self.request) as transport:
@@ -51,11 +55,18 @@ class _Connection(BaseRequestHandler, paramiko.ServerInterface):
             transport.join()
         self.server.connections.remove(self)
 
+    def _note_attempt(self):
+        if self.has_attempted and self.server.allows_one_attempt:
+            raise EOFError
+        self.has_attempted = True
+
     def check_auth_password(self, user, password):
+        self._note_attempt()
         self.server.passwords.append(password)
         return paramiko.AUTH_SUCCESSFUL if (user, password) == (USER, PASSWORD) else paramiko.AUTH_FAILED
 
     def check_auth_publickey(self, user, key):
+        self._note_attempt()
         return paramiko.AUTH_SUCCESSFUL if (user, key) == (USER, self.server.client_key) else paramiko.AUTH_FAILED
 
     def check_channel_request(self, kind, number):

@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from raftkv.backup.remote import RemoteDirectory
-from tests.backup import test_s3_faults, test_sftp_faults
+from tests.backup import test_s3_faults, test_s3_retries, test_sftp_faults
 from tests.backup.s3_server import serving_s3
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.mutant import Checks
@@ -15,6 +15,11 @@ from tests.mutants.registry import plant
 def a_missing_bucket():
     with pytest.MonkeyPatch.context() as patch, serving_s3(patch) as server:
         test_s3_faults.test_a_missing_bucket_is_not_empty(server)
+
+
+def a_stopped_caller():
+    with pytest.MonkeyPatch.context() as patch, serving_s3(patch) as server:
+        test_s3_retries.test_a_caller_that_has_stopped_sends_no_further_request(server)
 
 
 def _failed_sync(directory):
@@ -41,3 +46,9 @@ def a_failed_listing_counts_as_empty(patch):
 def a_failed_sync_counts_as_unsupported(patch):
     """An SFTP upload succeeds although the server could not write it to its disk."""
     patch.setattr("raftkv.backup.sftp_files.Unsupported", OSError)
+
+
+@plant("store-errors", by=Checks((a_stopped_caller,), "DID NOT RAISE"))
+def retries_outlive_their_caller(patch):
+    """An upload is repeated after its node has stopped."""
+    patch.setattr("raftkv.backup.s3_requests.Bucket._pause", lambda bucket, pause_s: True)
