@@ -33,7 +33,7 @@ If you force a new cluster from this node:
   - Every acknowledged write that is not among these entries is lost. There is no way to know how many there are.
   - Entries after {committed} take effect, although their clients may never have been told that they succeeded.
   - All other nodes leave the cluster permanently, even if they turn out to be alive. Do not run them out of
-    reach of this node: a majority of them would continue as a separate cluster. Empty their data directories
+    reach of this node: a majority of them would continue as a separate cluster. Move their directories away
     and start them with --join.
 
 First run --show on every remaining node, and choose the one whose newest entry has the highest term, and among

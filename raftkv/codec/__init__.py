@@ -13,6 +13,7 @@ Client protocol
 Peer protocol
     `frames`         splits payloads into checksummed frames on a control and a bulk stream
     `handshake`      authenticates a peer connection
+    `meeting`        decides what a node does when it meets another: go on, refuse, join or stop
     `peer_messages`  the messages that follow the handshake
     `origin`         the evidence that two nodes' data comes from one founding of their cluster
     `history`        the values that nodes exchange to detect an old copy of a data directory

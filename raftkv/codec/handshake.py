@@ -19,7 +19,7 @@ Invariants:
 - Each side accepts exactly one message of each kind, in the order above, and refuses anything else.
 - A message is limited to `MAX_HANDSHAKE_BYTES`, and each field has its own limit.
 
-Special cases:
+`codec.meeting` decides what nodes of different clusters do about each other. Special cases:
 
 - *Different epochs.* A cluster that lost its majority may have been forced into a new epoch with a new id
   (`raftkv.recovery.force_new_cluster`). Nodes of different epochs still complete the handshake, so that the older one
@@ -56,6 +56,8 @@ import msgspec
 from msgspec import Meta, Struct
 
 from raftkv.codec.frames import Payload, Stream, encode_frame
+from raftkv.codec.meeting import OTHER_CLUSTER as OTHER_CLUSTER
+from raftkv.codec.meeting import Relation, Side, refusal_of, relation_of, with_safe_advice
 from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.text.files import plain_secret
@@ -70,7 +72,7 @@ MAX_REFERRAL = 5
 
 # A refusal is only text, so nodes of every release recognise these two by their words.
 WRONG_SECRET = "do both nodes have the same cluster secret?"
-OTHER_CLUSTER = "belongs to cluster"
+REFUSED_BY_PEER = "refused by the other side"
 
 _Text = Annotated[str, Meta(max_length=300)]
 _Natural = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
@@ -106,6 +108,7 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
             after it.
         is_reader: the sender is a read-only `SyncObj`, which others may be unable to dial.
         serves_readers: the sender also sends on a connection that a reader has dialed. False for a reader.
+        entries: the index of the sender's last log entry.
     """
 
     protocol: _Natural
@@ -134,16 +137,30 @@ class Hello(Struct, frozen=True, array_like=True, tag=48):
     is_ephemeral: bool = False
     is_reader: bool = False
     serves_readers: bool = False
+    entries: _Natural | None = None
+
+    @property
+    def side(self) -> Side:
+        """What `codec.meeting` needs to know of the sender."""
+        entries = self.entries
+        if entries is None and self.is_initial_member and self.origin == UNKNOWN_ORIGIN and not self.has_leader:
+            entries = 0  # an older release, whose first entry would have given it an origin
+        return Side(
+            self.node,
+            self.cluster_id,
+            self.first_cluster_id,
+            self.epoch,
+            self.origin,
+            entries,
+            self.peer_address,
+            bool(self.has_leader),
+            self.spares_leader,
+            self.is_sharded,
+        )
 
     def is_other_epoch(self, other: Hello) -> bool:
         """Return whether the two nodes belong to different epochs of the same cluster."""
-        return (
-            self.first_cluster_id == other.first_cluster_id
-            and self.cluster_id != other.cluster_id
-            and self.epoch != other.epoch
-            # A new epoch has new members, so only the founding ids are comparable.
-            and not Origin(self.origin.founding).contradicts(other.origin)
-        )
+        return relation_of(self.side, other.side) in (Relation.EARLIER_EPOCH, Relation.LATER_EPOCH)
 
     @property
     def is_inquiry(self) -> bool:
@@ -249,7 +266,7 @@ class Handshake:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             return self.refuse(f"not a handshake of this protocol: {error}")
         if isinstance(step, Refuse):
-            self.refusal = f"refused by the other side: {_printable(step.reason)}"
+            self.refusal = f"{REFUSED_BY_PEER}: {with_safe_advice(self.own.side, _printable(step.reason))}"
             self._awaits = _Awaits.NOTHING
             return b""
         if type(step).__name__ != self._awaits.value:
@@ -327,23 +344,9 @@ class Handshake:
         if (own if self._dialed is not None else hello).is_group_link:
             return None
         if self._is_foreign(hello):
-            if hello.epoch != own.epoch and hello.first_cluster_id == own.first_cluster_id:
-                return self._admit(hello) or other_founding(own.node, hello.node)
-            if hello.epoch and hello.first_cluster_id == own.first_cluster_id:
-                return (
-                    f"node {hello.node} and node {own.node} have each recovered the cluster separately: keep one, and "
-                    "empty the other's data directory"
-                )
-            if hello.is_sharded and own.is_sharded:
-                return (
-                    f"node {hello.node} and node {own.node} belong to different groups, as is expected during a split"
-                )
-            return (
-                f"node {hello.node} {OTHER_CLUSTER} {hello.cluster_id.hex()}; node {own.node} to "
-                f"{own.cluster_id.hex()}: "
-                "start both with the same --cluster-name and --cluster, or empty the directory of the one that is to "
-                "join, and add --join"
-            )
+            return refusal_of(own.side, hello.side)
+        if self._dialed and own.side.is_empty and _is_older_founder(hello):
+            return refusal_of(own.side, msgspec.structs.replace(hello.side, cluster_id=hello.first_cluster_id))
         if hello.group != own.group:
             return f"node {hello.node} belongs to Raft group {hello.group}; node {own.node} hosts group {own.group}"
         if hello.node == own.node:
@@ -374,13 +377,9 @@ class Handshake:
         return encode_frame(KIND_HANDSHAKE, Stream.CONTROL, self.own.group, _encoder.encode(step), False)
 
 
-def other_founding(node: NodeId, peer: NodeId) -> str:
-    """Return why `node` and `peer` refuse each other if their origins contradict, and what the operator can do."""
-    return (
-        f"the data of {node} and {peer} comes from two clusters that were founded separately with the same settings, "
-        "as happens when nodes start without their volumes. Both keep their data. Restart each node that runs on the "
-        "wrong data directory with the right one, or move that directory away and start the node with --join"
-    )
+def _is_older_founder(answer: Hello) -> bool:
+    """Return whether a running founder from before 0.10.0 may have sent `answer`. Even an empty node's proof stops it."""
+    return answer.is_inquiry and answer.entries is None and answer.incarnation != 0
 
 
 def _digest(dialer: bytes, acceptor: bytes) -> bytes:

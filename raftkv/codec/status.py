@@ -142,6 +142,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         readdressed_peers: The unreachable members for which its setting `cluster` has another address than the stored
             one, with that other address.
         dial_failures: Why its last attempt to connect to each unreachable member failed.
+        refusals: The members that run, but that refuse it or that it refuses, with the reason.
+        connected_peers: The nodes that are connected to it, whether or not they report their health.
+        other_foundings: The nodes of a separately founded cluster that it is meeting, with what each side holds.
     """
 
     name: str
@@ -173,6 +176,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     files_lost: str = ""
     readdressed_peers: dict[str, str] = {}
     dial_failures: dict[str, str] = {}
+    refusals: dict[str, str] = {}
+    connected_peers: list[str] = []
+    other_foundings: dict[str, str] = {}
 
 
 class Step(Struct, frozen=True):
@@ -283,7 +289,8 @@ class ClusterStatus(Struct, frozen=True):
         machine_version: The active machine version, or None if the node is repairing its log and does not know it.
             Release 0.1.0 omits the field and always runs version 1.
         restored: The nodes whose data directory may be an old copy, each with what it is waiting for.
-        waiting: The members that must connect before there can be a leader, as a sentence; otherwise empty.
+        waiting: Why no leader can be elected, and what to do; empty if there is a leader, or no cause is known.
+        remedy: The end of `waiting` that says what to do, if it takes more than starting the missing members.
         report: See `NodeReport`. None from release 0.1.0, and from a node that is repairing its log.
         shards: None unless sharding is enabled. All other fields then describe only the node's own group.
     """
@@ -300,6 +307,7 @@ class ClusterStatus(Struct, frozen=True):
     waiting: str = ""
     report: NodeReport | None = None
     shards: ShardStatus | None = None
+    remedy: str = ""
 
     @property
     def voters(self) -> list[str]:

@@ -14,6 +14,8 @@ leader failures and lost or duplicated messages.
 - Only a node that has never been a member asks to join. A removed node is notified by the leader, and stops. It accepts
   the notice only for a configuration newer than the last committed one that lists it, because the sender may be a stale
   leader from before the node joined.
+- Removing a name also removes a node that waits to replace that member. Both that node and the leader remember the
+  wait, because either may restart or run an older release.
 
 This module is pure: it acts through `send` and a `MembershipListener`.
 """
@@ -40,6 +42,10 @@ LEADERLESS_ANNOUNCE_MS: Final = 3_000
 """After this long without a leader, a node asks whether it is still a member."""
 ELECTABILITY_CHECK_MS: Final = 6_000
 """After this long without a leader, a node with an uncertain log tail checks whether one can be elected at all."""
+EPHEMERAL_GONE_MS: Final = 1_000
+"""An ephemeral peer that has not reconnected after this long has ended, and its data with it."""
+_NAME_TAKEN: Final = "is a member with another data directory"
+"""Leaders of every release refuse a wiped node with these words."""
 
 NO_CONTACTS: Final[Mapping[NodeId, str]] = MappingProxyType({})
 
@@ -62,6 +68,14 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
     standby: bool = False
     ephemeral: bool = False
     embedded: bool = False
+
+
+class Holder(Struct):
+    """A peer that has reported a committed entry. `lost_ms` is when it disconnected, or None while it is connected."""
+
+    entries: Index
+    ephemeral: bool = False
+    lost_ms: int | None = None
 
 
 def is_committed_member(raft: Raft) -> bool:
@@ -115,8 +129,12 @@ class JoinProtocol:
         self.contacts = dict(contacts)
         self.view: View | None = None
         """The membership that the listener was last given."""
-        self._in_cluster: set[NodeId] = set()
-        """The peers that report a committed entry, which shows that a cluster exists."""
+        self.holders: dict[NodeId, Holder] = {}
+        """The peers whose data shows that a cluster exists."""
+        self._awaited_replacement = replica.raft.membership.lists_only_predecessors(replica.node, member.incarnation)
+        """Whether this node has run under the name of a member with another data directory."""
+        self._successors: dict[NodeId, Incarnation] = {}
+        """The nodes that this one has seen doing so while it led."""
         self._announced_ms = 0
         self._led_ms: int | None = None
         """When a leader was last known, or the time of the first tick."""
@@ -155,6 +173,7 @@ class JoinProtocol:
         if self._dismissed:  # a node that never caught up would ask to join again while it shuts down
             return
         raft = self._replica.raft
+        self._forget_ended_holders(now_ms)
         if self._led_ms is None or raft.leader is not None:
             self._led_ms = now_ms
         leaderless_ms = now_ms - self._led_ms
@@ -208,7 +227,7 @@ class JoinProtocol:
         """Build this node's announcement. It asks to join until a committed configuration lists its incarnation."""
         member, raft = self._member, self._replica.raft
         known = raft.membership.last_including(raft.node, member.incarnation, raft.committed) > 0
-        was_member = self._last_naming > 0
+        was_member = self._last_naming > 0 or (member.joins and self._awaited_replacement)
         joins, standby = member.joins and not known, member.standby and not known
         version = self._replica.versions.supported
         return Announce(
@@ -245,6 +264,7 @@ class JoinProtocol:
                 raise InvalidSettings(response.reason)
             case Verdict.WAIT | Verdict.REFUSED if response.reason != self._reason:
                 self._reason = response.reason
+                self._awaited_replacement |= _NAME_TAKEN in response.reason
                 self._events.warning("not_admitted", by=sender, reason=response.reason)
 
     # Answering other nodes.
@@ -252,11 +272,32 @@ class JoinProtocol:
     def on_health(self, sender: NodeId, health: Health) -> None:
         """Track whether any peer, member or not, has a committed entry. A peer that has since lost its data no longer
         counts."""
-        (self._in_cluster.add if health.committed else self._in_cluster.discard)(sender)
-        self._replica.raft.cluster_exists = bool(self._in_cluster)
+        if not health.committed:
+            self.holders.pop(sender, None)
+        elif (holder := self.holders.get(sender)) is not None and holder.lost_ms is None:
+            holder.entries = health.last
+        else:
+            self.holders[sender] = Holder(health.last, health.ephemeral)
+        self._replica.raft.cluster_exists = bool(self.holders)
+
+    def peer_lost(self, node: NodeId, now_ms: int) -> None:
+        """Handle the loss of the connection to `node`. Only an empty node needs to remember that it had data."""
+        if self._replica.raft.committed:
+            self.holders.pop(node, None)
+        elif (holder := self.holders.get(node)) is not None:
+            holder.lost_ms = now_ms
+
+    def _forget_ended_holders(self, now_ms: int) -> None:
+        """Let empty voters found a cluster once no copy of the old one is left. A copy on a disk outlasts its process."""
+        for node, holder in tuple(self.holders.items()):
+            if holder.ephemeral and holder.lost_ms is not None and now_ms - holder.lost_ms >= EPHEMERAL_GONE_MS:
+                del self.holders[node]
+                self._replica.raft.cluster_exists = bool(self.holders)
 
     def on_announce(self, sender: NodeId, announce: Announce) -> None:
         """Answer an announcement."""
+        if (holder := self.holders.get(sender)) is not None:
+            holder.ephemeral = announce.succeeds  # the health report has this only since release 0.10.0
         self._send(sender, self._decide(sender, announce))
 
     def _decide(self, node: NodeId, announce: Announce) -> AnnounceResponse:
@@ -270,7 +311,7 @@ class JoinProtocol:
         known = raft.view.member(node)
         is_other = known is not None and known.incarnation not in (0, announce.incarnation)
         named = raft.membership.last_including(node, announce.incarnation, raft.committed) > 0
-        was_member = announce.member or named
+        was_member = announce.member or named or self._successors.get(node) == announce.incarnation
         # A joining node that claims past membership may mean the entry that was added before it had an incarnation.
         was_replaced = is_other and (named or (announce.member and not announce.joins))
         if was_replaced or (known is None and (was_member or not announce.joins)):
@@ -279,13 +320,13 @@ class JoinProtocol:
             reason = f"it is not a member any more, says {raft.node}, which leads term {raft.term}"
             return AnnounceResponse(Verdict.REMOVED, reason, configuration=raft.membership.index)
         if is_other and not announce.succeeds:
+            self._successors[node] = announce.incarnation
             progress = raft.progress().get(node)
             if progress is not None and progress.incarnation != announce.incarnation:
                 return AnnounceResponse(Verdict.WAIT)  # the advice below fails until the node has answered a heartbeat
             return AnnounceResponse(
                 Verdict.REFUSED,
-                f"{node} is a member with another data directory. If that is lost for good, run: "
-                f"raftkv member replace {node}",
+                f"{node} {_NAME_TAKEN}. If that is lost for good, run: raftkv member replace {node}",
             )
         if (too_old := self._check_version(node, announce)) is not None:
             return too_old

@@ -146,6 +146,16 @@ class Membership:
                 beforehand = 0 if named else start
         return max(beforehand, self.last_including(node, incarnation, last))
 
+    def lists_only_predecessors(self, node: NodeId, incarnation: Incarnation) -> bool:
+        """Return whether the log records other incarnations of `node`, and never this one."""
+        recorded = {
+            member.incarnation
+            for start, configuration in self._history
+            for member in configuration.members
+            if start and member.id == node and member.incarnation
+        }
+        return bool(recorded) and incarnation not in recorded
+
     def append(self, index: Index, configuration: Configuration) -> None:
         """Record that the entry at `index` puts `configuration` into effect."""
         self._history.append((index, configuration))

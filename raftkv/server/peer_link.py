@@ -52,8 +52,6 @@ class Link:
         self._network = network
         self._dial_now = asyncio.Event()
         self.dial_failure = ""
-        self.unrelated_s = float("-inf")
-        """When the peer was last refused because its data comes from another founding."""
         self.waits_for_reader = False
         """Whether the peer is a reader, which is not dialed."""
         self.own_address: Address | None = None
@@ -185,7 +183,7 @@ class Link:
 
     @property
     def _longest_pause_s(self) -> float:
-        is_running = self.incoming is not None or time.monotonic() - self.unrelated_s < SILENCE_SECONDS
+        is_running = self.incoming is not None or self.node in self._network.other_foundings.recent()
         return SELDOM_RETRY_SECONDS if self.node in self._network.seldom and not is_running else LAST_RETRY_SECONDS
 
     async def _use_connection(self, address: Address) -> Outgoing:

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.codec.handshake import OTHER_CLUSTER, Hello
-from raftkv.codec.origin import UNKNOWN_ORIGIN
+from raftkv.codec.handshake import Hello
+from raftkv.codec.meeting import OTHER_FOUNDING, Action, Stance, explain, meet
 from raftkv.errors import InvalidSettings
 from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
@@ -38,7 +38,6 @@ class Topology:
         stop: set to make the server stop.
         halt: stops the node at once, so that it acknowledges nothing more.
         events: the node's logger.
-        is_empty: returns whether the node's log has never had an entry.
     """
 
     def __init__(
@@ -51,7 +50,6 @@ class Topology:
         stop: asyncio.Event,
         halt: Callable[[], None],
         events: EventLogger,
-        is_empty: Callable[[], bool],
     ) -> None:
         self._settings = settings
         self._identity = identity
@@ -60,7 +58,6 @@ class Topology:
         self._stop = stop
         self._halt = halt
         self._events = events
-        self._is_empty = is_empty
         self._searches: list[asyncio.Future[None]] = []
         self.removed = False
         """Whether the node has learned that it is no longer a member."""
@@ -70,20 +67,15 @@ class Topology:
         """Set if this node has no data and has met its cluster or a later epoch: the member through which to join."""
         self.new_group: Sequence[str] = ()
         """The peer addresses of the group to which this standby is moving."""
-        self._may_join_caller = settings.joins_caller and not identity.joins and not founder.always_alone
         self.restore = RestoreGuard(settings, disk, identity, network, self._refuse, events)
         network.on_superseded = self._superseded
-        if founder.always_alone:
-            network.on_foreign = self._dialed_by_other_cluster
-        elif self._may_join_caller:
-            network.on_foreign = self._join_caller
+        network.on_successor = self._join_epoch
+        network.on_foreign = self._dialed_by_other_cluster
 
     def members_changed(self, view: View) -> None:
         """Keep connections to the members in `view`."""
         self._founder.members_changed(view.configuration)
         self.restore.members_changed(len(view.nodes))
-        if not (self._founder.always_alone or (self._may_join_caller and not view.formed)):
-            self._network.on_foreign = None
         addresses = {member.id: self._parse(member.id, member.peer_address) for member in view.configuration.members}
         usable = {node: address for node, address in addresses.items() if address is not None}
         self._network.set_peers(usable, view.incarnations)
@@ -129,7 +121,7 @@ class Topology:
             if found is not None and (not is_sharded or found.first_cluster_id == self._identity.first_cluster_id):
                 self.seek(found.node, str(contact))
         elif raft.view.nodes == (self._identity.node,) and not is_sharded:
-            await warn_of_other_cluster(self._settings, contact, self._identity, self._events)
+            await warn_of_other_cluster(self._settings, contact, self._identity, self._events, raft.last_index)
 
     def _parse(self, node: NodeId, text: str) -> Address | None:
         """Parse an address that came from another node. An invalid one must not stop this node."""
@@ -140,26 +132,36 @@ class Topology:
                 self._events.error("peer_address_unusable", peer=node, reason=str(error))
             return None
 
-    def _dialed_by_other_cluster(self, hello: Hello) -> str:
-        """Stop at once if this node has never had another member. Return the reason for refusing the connection."""
-        if self._founder.always_alone and self.conflict is None:
-            self._refuse(self._founder.contested_by(hello))
-        return f"node {self._identity.node} has founded its own cluster, and {hello.node} belongs to a different one"
+    def _stance_towards(self, caller: Hello) -> Stance:
+        if self._founder.always_alone:
+            return Stance.ALONE
+        settings, identity = self._settings, self._identity
+        # The settings must list the caller, because an unrelated cluster may still dial a former member's address.
+        is_listed = caller.cluster_name == identity.cluster_name and caller.node in (settings.cluster or ())
+        return Stance.SEEKING if settings.joins_caller and not identity.joins and is_listed else Stance.MEMBER
 
-    def _join_caller(self, hello: Hello) -> str:
-        """Start again to join the cluster of `hello`, if only that has data. Return the reason for refusing it now.
+    def _dialed_by_other_cluster(self, caller: Hello) -> str:
+        """Act on a caller that has proved the secret. Return the reason for refusing the connection."""
+        own = self._network.side()
+        action, remedy = meet(own, caller.side, self._stance_towards(caller))
+        if action is Action.JOIN:
+            self._join_through(caller, f"{caller.node} counts {own.node} as a member; joining its cluster")
+            return f"node {own.node} is still starting"
+        reason = explain(own, caller.side, remedy, self._settings.data_dir)
+        if action is Action.STOP and self.conflict is None:
+            self._refuse(self._founder.contested(reason))
+        elif OTHER_FOUNDING in reason:
+            self._network.other_foundings.note(caller.node, reason)
+        return reason
 
-        The settings must list the caller, because an unrelated cluster may still dial a former member's address.
-        """
-        name = self._identity.node
-        is_listed = hello.cluster_name == self._identity.cluster_name and hello.node in (self._settings.cluster or ())
-        if not is_listed or not self._is_empty() or hello.origin == UNKNOWN_ORIGIN:
-            return f"node {hello.node} {OTHER_CLUSTER} {hello.cluster_id.hex()}, and node {name} lists other members"
-        if not self._stop.is_set():
-            self._join_through(hello, f"{hello.node} counts {name} as a member; joining its cluster")
-        return f"node {name} is still starting"
+    def _join_epoch(self, member: Hello) -> None:
+        self._join_through(
+            member, f"{member.node} belongs to the restored cluster, in epoch {member.epoch}; joining it"
+        )
 
     def _join_through(self, member: Hello, reason: str) -> None:
+        if self._stop.is_set():
+            return
         self._halt()  # so that it stays empty
         self.successor = member
         self._events.warning("cluster_found", peer=member.node, address=member.peer_address, reason=reason)
@@ -173,10 +175,5 @@ class Topology:
     def _superseded(self, reason: str) -> None:
         if self._stop.is_set():
             return
-        if self._is_empty() and (successor := self._network.successor) is not None:
-            reason = f"{successor.node} belongs to the restored cluster, in epoch {successor.epoch}; joining it"
-            self._join_through(successor, reason)
-            return
-        advice = "to join that epoch, move this node's data directory away and start it with --join"
-        self._events.warning("node_removed", reason=f"{reason}; {advice}")
+        self._events.warning("node_removed", reason=reason)
         self.dismissed(reason)

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping
-from typing import Final
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final, NamedTuple
 
+from raftkv.codec.meeting import holding
+from raftkv.codec.status import NodeStatus
 from raftkv.events import EventLogger
+from raftkv.membership.join import Holder
 from raftkv.raft.node import Raft
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
@@ -15,6 +18,83 @@ from raftkv.server.settings import Address
 
 LOG_DELAY_SECONDS: Final = 1.0
 """Nodes that are started together connect within this time, and log nothing."""
+
+_RECOVER: Final = (
+    "Start every member that still has its data. If that elects no leader, stop all nodes, compare them with "
+    "`raftkv recover --show`, and run `raftkv recover` on the one with the newest entry"
+)
+_SAVE: Final = (
+    "Start every member that still has its data. If there is none, the data is only in memory, where `raftkv recover` "
+    "cannot use it: save what you need before you stop those nodes. Empty initial members then found a new cluster"
+)
+_WITHOUT_VOTE: Final = {
+    "not_admitted": "has lost its data",
+    "restored": "may be an old copy",
+    "repairing": "is repairing its log",
+    "unreachable": "is connected but does not report",
+}
+
+
+class Outage(NamedTuple):
+    """Why no leader can be elected, and what to do. Both are empty if no cause is known."""
+
+    cause: str = ""
+    remedy: str = ""
+
+    def __str__(self) -> str:
+        return ". ".join(filter(None, self))
+
+
+def outage_of(
+    raft: Raft,
+    nodes: Sequence[NodeStatus],
+    connected: Collection[NodeId],
+    refusals: Mapping[NodeId, str],
+    holders: Mapping[NodeId, Holder],
+) -> Outage:
+    """Return why `raft`, which has no leader, cannot get one.
+
+    Args:
+        raft: the node's core.
+        nodes: the status of its members.
+        connected: the peers that it is connected to.
+        refusals: why it has no connection to members that run.
+        holders: the nodes that are known to have data, including itself.
+    """
+    view = raft.view
+    voters = [node for node in nodes if node.name in view.voting]
+    counting = [node.name for node in voters if node.is_trusted]
+    is_empty_beside_data = not raft.last_index and bool(holders)
+    if view.formed and view.agreed(dict.fromkeys(counting, 1)) >= 1 and not is_empty_beside_data:
+        return Outage()
+    missing = [node for node in voters if node.name != raft.node and node.name not in connected]
+    refused = [
+        f"{node.name} runs, but cannot connect: {refusals[node.name]}" for node in missing if node.name in refusals
+    ]
+    without_vote = [node for node in voters if not node.is_trusted and node not in missing]
+    if not without_vote and not is_empty_beside_data:
+        waiting = waiting_for(raft, connected.__contains__) or _waiting_for_any(missing)
+        return Outage(waiting, refused[0] if refused else "")
+    causes = [f"{node.name} {_WITHOUT_VOTE.get(node.role, 'may lack acknowledged entries')}" for node in without_vote]
+    if causes:
+        causes = [f"{', '.join(causes)}, so {len(counting)} of {len(voters)} voters count"]
+    else:
+        causes = [f"{raft.node} holds no data, and waits for a leader of the cluster that exists"]
+    if missing:
+        causes.append(_waiting_for_any(missing))
+    remedies = refused[:1]
+    if holders and (is_empty_beside_data or any(node.role == "not_admitted" for node in without_vote)):
+        causes.append(", ".join(_copy_of(name, holder) for name, holder in sorted(holders.items())))
+        remedies.append(_SAVE if all(holder.ephemeral for holder in holders.values()) else _RECOVER)
+    return Outage("; ".join(causes), ". ".join(remedies))
+
+
+def _waiting_for_any(missing: Sequence[NodeStatus]) -> str:
+    return "waiting for " + ", ".join(f"{node.name} at {node.peer}" for node in missing) if missing else ""
+
+
+def _copy_of(name: NodeId, holder: Holder) -> str:
+    return holding(name, holder.entries) + ("" if holder.lost_ms is None else " but has disconnected")
 
 
 def waiting_for(raft: Raft, is_connected: Callable[[NodeId], object]) -> str:
@@ -45,15 +125,18 @@ def advice_on_moving(moved: Mapping[NodeId, Address]) -> str:
     )
 
 
-async def log_until_leader(raft: Raft, reason: Callable[[], str], stop: asyncio.Event, events: EventLogger) -> None:
-    """Log each change of `reason` until a node that has just started knows a leader, or until `stop` is set."""
-    logged = ""
+async def log_while_leaderless(raft: Raft, reason: Callable[[], str], stop: asyncio.Event, events: EventLogger) -> None:
+    """Log each change of `reason` once the node has had no leader for a moment. Return when `stop` is set."""
+    logged, had_leader = "", False
     while True:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LOG_DELAY_SECONDS):
                 await stop.wait()
-        if stop.is_set() or raft.leader is not None:
+        if stop.is_set():
             return
-        if (waiting := reason()) and waiting != logged:
+        if had_leader:
+            logged = ""
+        elif (waiting := reason()) and waiting != logged:
             logged = waiting
             events.warning("waiting_for_members", reason=waiting)
+        had_leader = raft.leader is not None

@@ -16,11 +16,13 @@ import random
 import statistics
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
 from raftkv.codec.group_messages import GroupMessage
+from raftkv.codec.meeting import Side
 from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
 from raftkv.codec.peer_messages import (
     ForwardWrites,
@@ -335,11 +337,15 @@ class SimNode(Host):
             self._opening = False
             world.running = "-"
         self.alive = True
-        world.network.attach(self.name, self._boot, self, self.world.epoch, self.origin)
+        world.network.attach(self.name, self._boot, self, partial(self._side, self.world.epoch))
         if self.repair is not None:
             self._tick_repair()
         else:
             self.run(self.node.start)
+
+    def _side(self, epoch: int) -> Side:
+        entries = self.replica.raft.last_index if self.repair is None else None
+        return Side(self.name, b"epoch %d" % epoch, b"epoch 0", epoch, self.origin(), entries)
 
     def origin(self) -> Origin:
         """Return the origin that the running node states in handshakes."""

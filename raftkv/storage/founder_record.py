@@ -61,6 +61,11 @@ def store_founder_record(disk: Disk, record: FounderRecord) -> None:
     try:
         replace_file(disk, FOUNDER_PATH, wrap(FOUNDER_MAGIC, FOUNDER_VERSION, msgspec.msgpack.encode(record)))
     except DiskFull:
-        if disk.exists(FOUNDER_PATH):
-            disk.unlink(FOUNDER_PATH)
-            disk.sync_directory("")
+        remove_founder_record(disk)
+
+
+def remove_founder_record(disk: Disk) -> None:
+    """Make the history unknown. Raises `StorageError` if the disk failed."""
+    if disk.exists(FOUNDER_PATH):
+        disk.unlink(FOUNDER_PATH)
+        disk.sync_directory("")

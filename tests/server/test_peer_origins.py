@@ -24,7 +24,7 @@ def test_a_connected_peer_that_reports_another_founding_is_disconnected():
             real.network.disconnect_if_unfit("n2", b"second")
             assert real.network.connected("n2") is None
             await real.refusal("founded separately")
-            assert real.network.unrelated_peers() == ["n2"]
+            assert list(real.network.unrelated_peers()) == ["n2"]
         finally:
             await peer_doubles.close(real, empty)
 

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
+from raftkv.codec.meeting import Side, refusal_of
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.versions import MACHINE_VERSION
@@ -70,7 +71,9 @@ async def find_cluster(
     return None
 
 
-async def warn_of_other_cluster(settings: NodeSettings, contact: Address, own: Identity, events: EventLogger) -> None:
+async def warn_of_other_cluster(
+    settings: NodeSettings, contact: Address, own: Identity, events: EventLogger, entries: int | None = None
+) -> None:
     """Warn if this one-node cluster was meant to join `contact`, but its old data belongs to a different cluster.
 
     Otherwise the mistake would go unnoticed. The contact is asked once, and nothing is logged if it does not answer.
@@ -79,12 +82,8 @@ async def warn_of_other_cluster(settings: NodeSettings, contact: Address, own: I
         async with asyncio.timeout(INQUIRY_SECONDS):
             other = await inquire(settings, contact)
         if other.first_cluster_id != own.first_cluster_id:
-            advice = f"to join the cluster of {other.node}, empty {settings.data_dir}"
-            events.warning(
-                "other_cluster",
-                address=str(contact),
-                reason=f"this node holds the data of a separate cluster; {advice}",
-            )
+            side = Side(own.node, own.cluster_id, entries=entries, peer_address=str(settings.peer_address))
+            events.warning("other_cluster", address=str(contact), reason=refusal_of(side, other.side))
 
 
 async def inquire(settings: NodeSettings, contact: Address, *, name: str | None = None) -> Hello:
@@ -218,17 +217,18 @@ def adopt_epoch(disk: Disk, identity: Identity, settings: NodeSettings, contact:
     """Return `identity` in the epoch of `contact`, whose cluster may have been recreated. The log must be empty.
 
     A node that was first started as an initial member joins instead if the epoch is new, or if its settings forbid
-    founding the cluster. With `joins_caller`, it also joins a cluster that had other initial members.
+    founding the cluster. It also joins a cluster that had other initial members.
 
     Raises:
-        InvalidSettings: the contact belongs to a different cluster.
+        InvalidSettings: the node has begun to join a different cluster.
     """
     is_later_epoch = contact.first_cluster_id == identity.first_cluster_id and contact.epoch > identity.epoch
     if contact.cluster_id == identity.cluster_id:
         if identity.joins or settings.initial_cluster_state == "new":
             return identity
-    elif not is_later_epoch and (identity.joins or not settings.joins_caller):
+    elif not is_later_epoch and identity.joins:
         raise InvalidSettings(
-            f"the data directory was made for another cluster than that of {contact.node}; empty it to join"
+            f"the data directory holds no data, and was made for another cluster than that of {contact.node}; "
+            "empty it to join"
         )
     return replace_identity(disk, replace(new_identity(settings, contact), incarnation=identity.incarnation))

@@ -8,7 +8,7 @@ It guarantees exactly what the real transport guarantees:
 - A peer counts as connected while both directions are open to the same process of that peer. The two ends may notice a
   break at very different times.
 - No message of an older process arrives once a newer process of that node has connected.
-- Processes of different epochs, or with data from different foundings, never connect.
+- Two processes connect only if `codec.meeting` lets both go on. One that should stop runs on, as if it never heard.
 - A peer that is not a member is a *guest*: it is dialed only while its own connection is open.
 
 A cut link delivers nothing. Messages wait at the cut and arrive when it heals, unless the connection has timed out by
@@ -31,7 +31,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from raftkv.codec.frames import Stream
-from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
+from raftkv.codec.meeting import Action, Side, meet
 from raftkv.raft.types import NodeId
 from raftkv.sim.env.clock import Schedule
 
@@ -98,9 +98,8 @@ class _Link:
 class _Process:
     """A running process of a node."""
 
-    def __init__(self, node: NodeId, boot: int, endpoint: Endpoint, epoch: int, origin: Callable[[], Origin]) -> None:
-        self.epoch = epoch
-        self.origin = origin
+    def __init__(self, node: NodeId, boot: int, endpoint: Endpoint, side: Callable[[], Side]) -> None:
+        self.side = side
         self.node = node
         self.boot = boot
         self.endpoint = endpoint
@@ -126,16 +125,9 @@ class SimNetwork:
 
     # Processes
 
-    def attach(
-        self,
-        node: NodeId,
-        boot: int,
-        endpoint: Endpoint,
-        epoch: int = 0,
-        origin: Callable[[], Origin] = lambda: UNKNOWN_ORIGIN,
-    ) -> None:
+    def attach(self, node: NodeId, boot: int, endpoint: Endpoint, side: Callable[[], Side] | None = None) -> None:
         """Let a new process of `node` listen and dial. `boot` must increase with each process of the node."""
-        process = _Process(node, boot, endpoint, epoch, origin)
+        process = _Process(node, boot, endpoint, side or (lambda: Side(node, b"")))
         self._processes[node] = process
         for peer in self._names:
             if peer != node:
@@ -279,7 +271,8 @@ class SimNetwork:
         self._update(acceptor, accepting, dialer.node)
 
     def _refuse(self, dialer: _Process, acceptor: _Process) -> bool:
-        refused = dialer.epoch != acceptor.epoch or dialer.origin().contradicts(acceptor.origin())
+        one, other = dialer.side(), acceptor.side()
+        refused = {meet(one, other).action, meet(other, one).action} != {Action.GO_ON}
         if refused:
             self.fired["handshake refused"] += 1
         return refused

@@ -1,0 +1,244 @@
+"""Decides what a node does when it meets another: go on, refuse, join or stop, and with which remedy.
+
+Invariants:
+
+- An empty node never stops another node, and a node with data never joins another cluster.
+- Only an empty node is told to join as it is. Any other advice keeps both sides' data, and says what each holds.
+
+The caller must have checked the peer's proof of the secret before it joins or stops. Names, versions and duplicate
+processes are left to the handshake and the transport. A restored node also weighs all its peers together, in
+`server.startup.restore_guard`.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
+from raftkv.raft.types import NodeId
+
+# A refusal is only text, so nodes of every release recognise these by their words.
+OTHER_CLUSTER: Final = "belongs to cluster"
+OTHER_FOUNDING: Final = "founded separately"
+NEEDS_JOIN: Final = "was set up for another cluster"
+_OLD_ADVICE: Final = (": start both with the same --cluster-name and --cluster, or empty", ": keep one, and empty")
+
+_EXACT_ENTRIES: Final = 20
+_CHOOSE: Final = (
+    "Choose the cluster to keep by its data. Move the directories of the other one away, keep them, and start its "
+    "nodes with --join"
+)
+
+
+class Side(Struct, frozen=True):
+    """One of two nodes that meet; see `codec.handshake.Hello`. `entries` is None if it has an unknown amount of data."""
+
+    node: NodeId
+    cluster_id: bytes
+    first_cluster_id: bytes = b""
+    epoch: int = 0
+    origin: Origin = UNKNOWN_ORIGIN
+    entries: int | None = None
+    peer_address: str = ""
+    has_leader: bool = False
+    spares_leader: bool = False
+    is_sharded: bool = False
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the node's log has never had an entry."""
+        return self.entries == 0
+
+    @property
+    def knows_cluster(self) -> bool:
+        """Whether the node has data, or is joining a node that had some."""
+        return not self.is_empty or self.origin != UNKNOWN_ORIGIN
+
+
+class Relation(Enum):
+    """How the peer's cluster relates to the node's own."""
+
+    SAME = auto()
+    EARLIER_EPOCH = auto()
+    LATER_EPOCH = auto()
+    SAME_SETTINGS = auto()
+    """The same id, but another founding."""
+    OTHER_RECOVERY = auto()
+    OTHER_GROUP = auto()
+    OTHER_FOUNDING = auto()
+    OTHER_ID = auto()
+    """Another id, and no evidence of two foundings."""
+
+
+class Stance(Enum):
+    """What a node makes of a peer from another cluster that dials it by name. Towards any other peer it is a MEMBER."""
+
+    MEMBER = auto()
+    ALONE = auto()
+    """It founded its cluster and has never had another member, so it may have lost an earlier cluster."""
+    FOUNDING = auto()
+    """It is about to found a cluster alone, unless other nodes expect it in theirs."""
+    SEEKING = auto()
+    """While it is empty, it joins a cluster that exists."""
+
+
+class Action(Enum):
+    """What the node does."""
+
+    GO_ON = auto()
+    REFUSE = auto()
+    JOIN = auto()
+    STOP = auto()
+
+
+class Remedy(Enum):
+    """What the operator should do; `explain` has the words."""
+
+    NONE = auto()
+    SAME_SETTINGS = auto()
+    JOIN_EMPTY_NODE = auto()
+    CHOOSE_CLUSTER = auto()
+    STOP_ONE = auto()
+    REJOIN = auto()
+    JOIN_EPOCH = auto()
+
+
+class Decision(NamedTuple):
+    """The result of `meet`."""
+
+    action: Action
+    remedy: Remedy = Remedy.NONE
+
+
+def relation_of(own: Side, peer: Side) -> Relation:
+    """Return how the cluster of `peer` relates to that of `own`. An inquiry has no id, and fits every cluster."""
+    contradicts = own.origin.contradicts(peer.origin)
+    if own.cluster_id == peer.cluster_id or not (own.cluster_id and peer.cluster_id):
+        return Relation.SAME_SETTINGS if contradicts else Relation.SAME
+    if own.first_cluster_id == peer.first_cluster_id:
+        if own.epoch != peer.epoch:
+            # A new epoch has new members, so only the founding ids are comparable.
+            if Origin(own.origin.founding).contradicts(peer.origin):
+                return Relation.OTHER_FOUNDING
+            return Relation.LATER_EPOCH if peer.epoch > own.epoch else Relation.EARLIER_EPOCH
+        if own.epoch:
+            return Relation.OTHER_RECOVERY
+    if own.is_sharded and peer.is_sharded:
+        return Relation.OTHER_GROUP
+    return Relation.OTHER_FOUNDING if contradicts else Relation.OTHER_ID
+
+
+def meet(own: Side, peer: Side, stance: Stance = Stance.MEMBER) -> Decision:
+    """Return what the node `own` does on meeting `peer`. The first rule that matches applies."""
+    relation = relation_of(own, peer)
+    if relation is Relation.SAME:
+        return Decision(Action.GO_ON)
+    if relation is Relation.SAME_SETTINGS:
+        return Decision(Action.REFUSE, Remedy.CHOOSE_CLUSTER)
+    if relation is Relation.EARLIER_EPOCH:
+        return Decision(Action.REFUSE)
+    if relation is Relation.LATER_EPOCH:
+        return _meet_later_epoch(own, peer)
+    if own.is_empty and (stance is Stance.FOUNDING or (stance is Stance.SEEKING and peer.knows_cluster)):
+        return Decision(Action.JOIN)
+    if stance is Stance.ALONE and not peer.is_empty:
+        return Decision(Action.STOP, Remedy.REJOIN)
+    if relation is Relation.OTHER_GROUP:
+        return Decision(Action.REFUSE)
+    if own.is_empty and peer.is_empty:
+        return Decision(Action.REFUSE, Remedy.SAME_SETTINGS)
+    return Decision(Action.REFUSE, Remedy.JOIN_EMPTY_NODE if own.is_empty or peer.is_empty else Remedy.CHOOSE_CLUSTER)
+
+
+def _meet_later_epoch(own: Side, peer: Side) -> Decision:
+    if peer.spares_leader and own.has_leader:
+        return Decision(Action.REFUSE, Remedy.STOP_ONE)
+    if own.is_empty:
+        return Decision(Action.JOIN)
+    # An empty peer will soon have that epoch's data, unless it is lost. Then this node may have the only copy.
+    return Decision(Action.REFUSE) if peer.is_empty else Decision(Action.STOP, Remedy.JOIN_EPOCH)
+
+
+def holding(node: NodeId, entries: int | None) -> str:
+    """Return what `node` holds. The number is rounded down, because nodes log each change of a reason."""
+    if not entries:
+        return f"{node} holds {'data' if entries is None else 'no data'}"
+    if entries < _EXACT_ENTRIES:
+        return f"{node} holds {entries} log {'entry' if entries == 1 else 'entries'}"
+    return f"{node} holds at least {entries - entries % 10 ** (len(str(entries)) - 1):,} log entries"
+
+
+def explain(own: Side, peer: Side, remedy: Remedy, directory: object = None) -> str:
+    """Return why `own` does not go on with `peer`, and the remedy. `directory` is that of `own`, if it has one."""
+    name, other = own.node, peer.node
+    held = f"{holding(name, own.entries)}, and {holding(other, peer.entries)}"
+    match remedy:
+        case Remedy.NONE:
+            return _difference(own, peer)
+        case Remedy.SAME_SETTINGS:
+            return f"{_difference(own, peer)}: {held}. Start both with the same --cluster-name and --cluster"
+        case Remedy.JOIN_EMPTY_NODE:
+            empty, holder = (own, peer) if own.is_empty else (peer, own)
+            return (
+                f"{empty.node} {NEEDS_JOIN} than that of {holder.node}: {held}. To add it to the "
+                f"cluster of {holder.node}, restart {empty.node} with --join {holder.peer_address}"
+            )
+        case Remedy.CHOOSE_CLUSTER:
+            mount = "If a node runs on the wrong data directory, restart it with the right one"
+            return f"{_difference(own, peer)}: {held}. {_CHOOSE}. {mount}"
+        case Remedy.STOP_ONE:
+            return (
+                f"{other} serves a restored backup beside this cluster, which has a leader: {held}. Stop one of the two"
+            )
+        case Remedy.REJOIN:
+            rejoin = f"start it again (it joins when it is dialed, or with --join {peer.peer_address})"
+            if directory is not None:
+                rejoin = f"move {directory} away and keep it, {rejoin}, and run `raftkv member replace {name}`"
+            return (
+                f"{name} founded a cluster alone, but {other} at {peer.peer_address} counts it as a member of another "
+                f"cluster: was its data lost, or restored from an old copy? {held}. Writes that {name} acknowledged "
+                f"alone are not in that cluster. To rejoin, {rejoin}. If {other} is a leftover of an old cluster, stop "
+                f"it and start {name} again"
+            )
+        case Remedy.JOIN_EPOCH:
+            return (
+                f"the cluster was recreated without it, in epoch {peer.epoch}, to which {other} belongs: {held}. That "
+                f"epoch may lack the last writes of {name}. To join it, move this node's data directory away, keep it, "
+                f"and start the node with --join {peer.peer_address}"
+            )
+
+
+def _difference(own: Side, peer: Side) -> str:
+    both = f"node {peer.node} and node {own.node}"
+    match relation_of(own, peer):
+        case Relation.SAME_SETTINGS | Relation.OTHER_FOUNDING:
+            return (
+                f"{both} belong to two clusters that were {OTHER_FOUNDING}, as happens when nodes start without their "
+                "volumes"
+            )
+        case Relation.OTHER_RECOVERY:
+            return f"{both} have each recovered the cluster separately"
+        case Relation.OTHER_GROUP:
+            return f"{both} belong to different groups, as is expected during a split"
+        case _:
+            return (
+                f"node {peer.node} {OTHER_CLUSTER} {peer.cluster_id.hex()}; node {own.node} to {own.cluster_id.hex()}"
+            )
+
+
+def refusal_of(own: Side, peer: Side) -> str:
+    """Return the reason with which a member refuses `peer`, which belongs to another cluster."""
+    return explain(own, peer, meet(own, peer).remedy)
+
+
+def with_safe_advice(own: Side, refusal: str) -> str:
+    """Return a peer's `refusal` of `own`. Before release 0.10.0, it advises emptying a directory whatever that holds."""
+    if not own.is_empty and any(advice in refusal for advice in _OLD_ADVICE):
+        return (
+            f"the two belong to different clusters: {holding(own.node, own.entries)}, and the other's release does not "
+            f"report what it holds. {_CHOOSE}"
+        )
+    return refusal
