@@ -12,9 +12,9 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final, overload
 
-import pysyncobj
 from pysyncobj import FAIL_REASON, SyncObjException
 from pysyncobj.syncobj import AsyncResult as _AsyncResult
+from pysyncobj.syncobj import replicated as _replicated
 
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, Refused
 from raftkv.objects.syncobj.state import MethodResult
@@ -128,7 +128,7 @@ def replicated_sync(function: Function | None = None, /, *, ver: int = 0, timeou
 
 def _decorated(function: Function, ver: int, usual: dict[str, object], namespace: dict[str, Any]) -> Function:
     """Wrap `function`, and also store it in the class `namespace` as ``name_vN``, since later versions shadow it."""
-    call = pysyncobj.replicated(ver=ver)(function)
+    call = _replicated(ver=ver)(function)
 
     def made(name: str) -> Function:
         @functools.wraps(function)
