@@ -62,9 +62,9 @@ import_.add_command(redis)
 def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: float) -> None:
     """Import PySyncObj's journal and dump files into a new SyncObj cluster.
 
-    While this command runs, the object from --factory acts as one node of the cluster in place of your program. Start
-    your program on all other nodes. The files are unpickled, which can execute code, so import only files that you
-    trust.
+    While this command runs, the object from --factory acts as one node of the cluster in place of your program. Give
+    it no other nodes and let them join afterwards, or start your program on all of them. The import fails if a call has
+    changed the state. The files are unpickled, which can execute code, so import only files that you trust.
     """
     if journal is None and dump is None:
         raise InvalidSettings("nothing to import: give --journal FILE, --dump FILE, or both")
@@ -73,7 +73,8 @@ def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: fl
     made = _factory(factory)()
     if not isinstance(made, SyncObj):
         raise InvalidSettings(
-            f"{factory} returned an object of {type(made)}; it must return a raftkv.objects.syncobj.SyncObj"
+            f"{factory} returned an object of {type(made)}; it must return a raftkv.objects.syncobj.SyncObj. "
+            "For an unedited program, put `python -m raftkv.objects.syncobj` before this command"
         )
     try:
         calls = made.takeOver(journal, dump, timeout)

@@ -59,6 +59,12 @@ class State(Protocol):
         """Replace the state with the output of `snapshot`."""
 
 
+def check_size(record: bytes) -> None:
+    """Raise `InvalidRequest` if `record` does not fit in a log entry."""
+    if len(record) > MAX_RECORD_BYTES:
+        raise InvalidRequest(f"a record of {len(record)} bytes is too large; the limit is {MAX_RECORD_BYTES} bytes")
+
+
 class _Record:
     """A submitted record that awaits its outcome. `entry_id` is the ID of its entry, once known."""
 
@@ -137,8 +143,7 @@ class JournalFollower:
             InvalidRequest: The record does not fit in a log entry, or this process is a forked child.
             Unavailable: The follower has stopped.
         """
-        if len(record) > MAX_RECORD_BYTES:
-            raise InvalidRequest(f"a record of {len(record)} bytes is too large; the limit is {MAX_RECORD_BYTES} bytes")
+        check_size(record)
         self.check()
         with self._changed:
             self._check()

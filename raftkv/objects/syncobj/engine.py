@@ -4,6 +4,7 @@ Invariants:
 - The ticking thread applies methods and runs callbacks, one at a time. Other threads only wait for network and disk.
 - Nothing is applied until the constructors have finished or the object is first used, because the constructors define
   the initial state.
+- No call is sent and no snapshot is saved until the password has opened the whole stored state.
 - Closing the object delivers an outcome to every waiting caller.
 - If a program with manual ticks stops ticking, its node transfers leadership when it can. Programs use leadership to
   decide which of them does the work.
@@ -27,6 +28,7 @@ from raftkv.client.source import Resolver
 from raftkv.embedded.at_exit import run_last
 from raftkv.errors import (
     CannotListen,
+    Corrupt,
     DirectoryInUse,
     InvalidRequest,
     NotLeader,
@@ -37,13 +39,14 @@ from raftkv.errors import (
 )
 from raftkv.events import event_logger
 from raftkv.forks import per_process
-from raftkv.objects.machine.journal import Journal
-from raftkv.objects.machine.journal_follower import JournalFollower
+from raftkv.objects.machine.journal import START, EntryId, Journal
+from raftkv.objects.machine.journal_follower import JournalFollower, check_size
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
 from raftkv.objects.syncobj.lost_majority import lost_majority
 from raftkv.objects.syncobj.member import Member
+from raftkv.objects.syncobj.passwords import WRONG_PASSWORD, Keyring
 from raftkv.objects.syncobj.positions import with_number
-from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, unpickle
+from raftkv.objects.syncobj.signed_pickle import Kind, marked, pickled, unpickle
 from raftkv.objects.syncobj.state import MethodResult, ObjectState
 
 JOURNAL: Final = "syncobj"
@@ -69,13 +72,13 @@ class Engine:
     Args:
         member: The embedded node.
         state: The state of the object and its consumers.
-        signer: Signs the journal's entries.
+        keyring: Signs the journal's entries.
         conf: The PySyncObj configuration, which the program may change at any time.
         owner_tick: Calls the object's `_onTick`, which a subclass may override, and which calls `tick`.
     """
 
     def __init__(
-        self, member: Member, state: ObjectState, signer: Signer, conf: Any, owner_tick: Callable[[float], object]
+        self, member: Member, state: ObjectState, keyring: Keyring, conf: Any, owner_tick: Callable[[float], object]
     ) -> None:
         self.member = member
         self.state = state
@@ -91,10 +94,12 @@ class Engine:
         self.bound = threading.Event()
         """Set once the node listens or has failed to start. See `failure`."""
         self.failure: Exception | None = None
-        self._journal = Journal(member.node, JOURNAL, signer)
+        self._journal = Journal(member.node, JOURNAL, keyring)
+        self._keyring = keyring
         self.follower = JournalFollower(self._journal, state, patient=True)
         self._beginning = threading.Lock()
         self._begun = False
+        self._node_caught_up = False
         self._caught_up = False
         self._role = 0
         self._ticking: int | None = None
@@ -146,14 +151,16 @@ class Engine:
             threading.Thread(
                 target=self._watch_majority, name=f"syncobj-{self.member.name}-majority", daemon=True
             ).start()
-        while not self._closing.is_set():
+        while self.follower.following:
             try:
                 self.member.node.wait(_CATCH_UP_SECONDS)
+                self._node_caught_up = True
                 self.follower.catch_up(_CATCH_UP_SECONDS)
+                self._open_with_password()
                 self.member.cluster(now=True)  # a ready object must know the leader
             except (Refused, Uncertain):
                 self._closing.wait(_PAUSE_SECONDS)
-            except Exception as error:  # the node has failed, for example from a disk error
+            except Exception as error:  # for example, a disk error or the wrong password
                 self.follower.fail(error)
                 return
             else:
@@ -162,6 +169,20 @@ class Engine:
                     target=self.follower.keep_saving, name=f"syncobj-{self.member.name}-save", daemon=True
                 ).start()
                 self.follower.keep_sending()
+
+    def _open_with_password(self) -> None:
+        """Raise `Corrupt` if the state is another password's. If it is the previous password's, sign it again."""
+        while True:
+            with self.follower.lock:
+                if self._keyring.is_locked_out:
+                    raise Corrupt(WRONG_PASSWORD)
+                if not self._keyring.needs_signing:
+                    self._keyring.drop_previous()
+                    return
+                newest, snapshot = self.follower.entry_id, self.state.snapshot()
+            if self._journal.replace_all(newest, snapshot):
+                _events.info("syncobj_password_changed", node=self.member.name)
+            self.follower.catch_up(_CATCH_UP_SECONDS)
 
     def _bind(self) -> bool:
         """Start the node, with retries. Return False if it failed for good or the engine was closed."""
@@ -239,7 +260,7 @@ class Engine:
         result: Any = getattr(callback, "__self__", None)
         if type(result) is AsyncResult:  # PySyncObj's decorator is about to wait on this
             waiting = result.event = Waiting()
-            waiting.advice = self._lost_majority
+            waiting.advice = self._advice
         done = self._done(callback, waiting)
         if self.state.applying and kind is Kind.CALL:
             done(self.state.call(unpickle(command)))
@@ -266,12 +287,42 @@ class Engine:
             if waiting is not None:
                 waiting.withdraw = lambda timeout_s: self.follower.withdraw(name, timeout_s)
 
-    def call(self, command: bytes, kind: Kind, timeout_s: float) -> Any:
-        """Like `submit`, but wait for the result. Raises the same errors as a synchronous decorated call."""
-        result = AsyncResult()
-        self.submit(command, result.onResult, kind)
-        result.event.wait(timeout_s)
-        return result.result
+    def empty_at(self) -> EntryId | None:
+        """Return the last applied entry if the state is still the initial one, and otherwise None."""
+        with self.follower.lock:
+            place = self.follower.entry_id
+            return place if place == START or self.state.is_initial else None
+
+    def import_state(self, command: bytes, end_s: float) -> bool:
+        """Commit and apply an import by the monotonic time `end_s`. Return False if the cluster has a state.
+
+        The append is conditional, because every release applies an import that is in the journal.
+
+        Raises:
+            InvalidRequest, Refused: Nothing was imported.
+            Uncertain: The import may be committed.
+        """
+        record = marked(Kind.LEFT, with_number(command, self.member.cluster().term))
+        check_size(record)
+        while (place := self.empty_at()) is not None:
+            is_committed = self._journal.append_after(place, {"import": record}, _seconds_until(end_s))
+            try:
+                self.follower.catch_up(_seconds_until(end_s))
+            except Refused as error:
+                if is_committed:
+                    raise Uncertain(f"the import is committed, but this node has not applied it: {error}") from error
+                raise
+            if is_committed:
+                return True
+        return False
+
+    def _advice(self) -> str:
+        """Return what the operator must do before a call can succeed, or "" if nothing is known."""
+        if self.follower.failure is not None or (self.ready and self.has_failed):
+            return str(self.follower.failure or self.member.ended)
+        if self._keyring.is_locked_out and not self._caught_up:
+            return WRONG_PASSWORD
+        return self._lost_majority() or self.member.cluster().waiting
 
     def _done(self, callback: Callback | None, waiting: Waiting | None) -> Callable[[object], None]:
         """Return a function that passes an outcome to `callback`: at once for a synchronous call, else in a tick."""
@@ -421,7 +472,9 @@ class Engine:
             return
         if not self.bound.wait(wait_s):
             return
-        if self.failure is not None:
+        # A lagging node may hold a snapshot from before a change of password, which its cluster will replace.
+        may_lag = not self._node_caught_up
+        if self.failure is not None or (may_lag and self._keyring.has_refused_snapshot):
             self._closing.wait(wait_s)
             return
         try:
@@ -435,13 +488,25 @@ class Engine:
             if ended is not None:
                 self.follower.fail(ended)
         except Exception as error:
-            self.follower.fail(error)
+            if may_lag and self._keyring.has_refused_snapshot:
+                _events.error("record_refused", reason=str(error))
+            else:
+                self.follower.fail(error)
+        if self._caught_up and self._keyring.is_locked_out:
+            self._claim_journal()
+
+    def _claim_journal(self) -> None:
+        """Log a no-op after a stranger has written the first entry, which would look like a state at the next start."""
+        self._keyring.adopt_state()
+        with suppress(RaftkvError):
+            self.follower.submit(marked(Kind.VERSION, pickled(0)), lambda outcome: None)
 
     def _replay(self, wait_s: float) -> None:
         """Follow the journal, and set `replayed` once neither the node nor the object has anything left to apply."""
         own = self.member.cluster(now=True).node(self.member.name)
         if not self.follower.follow(0.0):
-            self.replayed = own is not None and own.applied == own.committed
+            if own is not None and own.applied == own.committed and not self._keyring.is_locked_out:
+                self.replayed = True
             self.follower.follow(wait_s)
 
     def _run_callbacks(self) -> None:
@@ -465,12 +530,20 @@ class Engine:
                 self._closing.wait(self.conf.autoTickPeriod)
 
     @property
+    def has_failed(self) -> bool:
+        """Whether the object or its running node has stopped by itself, even if no tick has noticed that yet."""
+        ended = self.member.ended
+        return self.follower.failure is not None or (ended is not None and self.follower.following)
+
+    @property
     def has_tick_thread(self) -> bool:
         """Whether the automatic tick thread is running."""
         return self._thread is not None and self._thread.is_alive()
 
     def role(self) -> int:
         """Return PySyncObj's number for the node's role."""
+        if (leader := self.member.leader) is not None:  # programs ask in every tick, and a status is costly
+            return _ROLES["leader"] if leader == self.member.name else 0
         view = self.member.cluster().node(self.member.name)
         return _ROLES.get(view.role, 0) if view is not None else 0
 
@@ -499,6 +572,14 @@ class Engine:
                 self.later(callback, None, reason)
 
         threading.Thread(target=run, name=f"syncobj-{self.member.name}-change", daemon=True).start()
+
+
+def _seconds_until(end_s: float) -> float:
+    """Return the time left until the monotonic time `end_s`. Raise `Unavailable` if there is none."""
+    left_s = end_s - time.monotonic()
+    if left_s <= 0:
+        raise Unavailable("the timeout has expired")
+    return left_s
 
 
 def _nothing() -> None:

@@ -42,6 +42,11 @@ class Left(Struct, frozen=True):
     calls: list[tuple[int, Any]]
     last: int
 
+    @property
+    def call_count(self) -> int:
+        """The number of method calls after the dump."""
+        return sum(kind == Kind.CALL for kind, _ in self.calls)
+
 
 def read_files(journal: Path | None, dump: Path | None, methods: Sequence[str], newest: int, consumers: int) -> Left:
     """Read the files without modifying them.

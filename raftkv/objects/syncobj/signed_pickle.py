@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from raftkv.errors import Corrupt
 
-_CODE_BYTES: Final = 32
+SIGNATURE_BYTES: Final = 32
 
 
 class Kind(enum.IntEnum):
@@ -54,10 +54,14 @@ class Signer:
         Raises:
             Corrupt: The signature is invalid.
         """
-        code, data = signed[:_CODE_BYTES], signed[_CODE_BYTES:]
+        code, data = signed[:SIGNATURE_BYTES], signed[SIGNATURE_BYTES:]
         if not hmac.compare_digest(code, hmac.digest(self._key, data, "sha256")):
             raise Corrupt("invalid signature: it was not written by a member of the cluster with the same password")
         return data
+
+    def verify_snapshot(self, signed: bytes) -> bytes:
+        """Like `verify`, for a snapshot."""
+        return self.verify(signed)
 
 
 def marked(kind: Kind, pickled: bytes) -> bytes:

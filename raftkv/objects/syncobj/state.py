@@ -171,7 +171,7 @@ class ObjectState:
         for index, (kind, command) in enumerate(left.calls, left.last - len(left.calls) + 1):
             self._position = CallPosition(index, 0)  # the call's index in PySyncObj's log
             self._do(kind, command)
-        return MethodResult(sum(kind == Kind.CALL for kind, _ in left.calls))
+        return MethodResult(left.call_count)
 
     def call(self, command: object) -> MethodResult:
         """Run `command`, which PySyncObj's decorators encode as a method name or as (name, args[, kwargs]).
@@ -217,7 +217,7 @@ class ObjectState:
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with `snapshot`. See `attributes` for those that the constructor did not create."""
-        data = self._signer.verify(snapshot)
+        data = self._signer.verify_snapshot(snapshot)
         if data[0] != Kind.STATE:
             raise Corrupt("the snapshot does not hold a state")
         _, first, first_parts = unpickle(self._initial)

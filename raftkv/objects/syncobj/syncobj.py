@@ -24,18 +24,18 @@ from pysyncobj.node import Node, TCPNode
 from pysyncobj.syncobj import VERSION
 from pysyncobj.transport import TCPTransport, TransportNotReadyError
 
-from raftkv.errors import InvalidSettings, Unavailable
+from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, Unavailable, Uncertain
 from raftkv.events import event_logger
-from raftkv.objects.machine.journal import START
 from raftkv.objects.syncobj.admin import Admin, Answer
 from raftkv.objects.syncobj.admin_protocol import Words
-from raftkv.objects.syncobj.calls import AsyncResult, Callback, replicated, replicated_sync
+from raftkv.objects.syncobj.calls import AsyncResult, Callback, reason_of, replicated, replicated_sync
 from raftkv.objects.syncobj.engine import Engine
 from raftkv.objects.syncobj.member import ClusterStatus, Member, MemberStatus, SyncObjConf, in_brackets
 from raftkv.objects.syncobj.notifications import HOOKS, Notifications
 from raftkv.objects.syncobj.old_files import read_files
 from raftkv.objects.syncobj.overrides import check_overrides, is_overridden
-from raftkv.objects.syncobj.signed_pickle import Kind, Signer, pickled, secret_of
+from raftkv.objects.syncobj.passwords import Keyring
+from raftkv.objects.syncobj.signed_pickle import Kind, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 from raftkv.objects.syncobj.utility_commands import check_transport, create_transport, perform
 
@@ -96,10 +96,10 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         others = dict.fromkeys(_address(other) for other in otherNodes if _address(other) != own)
         parts = [_consumer(one) for one in consumers or ()]
         secret = secret_of(conf.password)
-        signer = Signer(secret)
-        state = ObjectState(self, parts, signer, self.__version_changed)
+        keyring = Keyring(secret)
+        state = ObjectState(self, parts, keyring, self.__version_changed)
         admin = Admin(self.__perform, conf.password)
-        self.__engine = Engine(Member(own, others, conf, secret, admin), state, signer, conf, self.__tick)
+        self.__engine = Engine(Member(own, others, conf, secret, admin), state, keyring, conf, self.__tick)
         self.__given = frozenset(map(_node, others))
         self.__self = None if own is None else _node(own)
         self.__since = time.monotonic()
@@ -222,10 +222,13 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
             raise SyncObjException("BindError") from error
 
     def isReady(self) -> bool:  # noqa: N802
-        """Return whether the object has applied every call that was acknowledged before it started."""
+        """Return whether the object has applied every call that was acknowledged before it started.
+
+        It is false again once the object has stopped by itself, for example because its node was removed.
+        """
         self.__node_local("isReady")
         self.__engine.begin()
-        return self.__engine.ready
+        return self.__engine.ready and not self.__engine.has_failed
 
     def tick_thread_alive(self) -> bool:
         """Return whether the automatic tick thread is running."""
@@ -269,7 +272,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     ) -> int:
         """Import the state from PySyncObj's own files into the cluster.
 
-        Call this before any replicated method. The files are not modified.
+        It commits only if no call has changed the state, on any node. The files are not modified.
 
         Args:
             journalFile: The journal of the most up-to-date PySyncObj node.
@@ -297,18 +300,21 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
                         "a majority of the nodes has to run, and all if the cluster is new"
                     )
                 time.sleep(_PAUSE_SECONDS)
-            with engine.follower.lock:
-                if engine.follower.entry_id != START and not engine.state.is_initial:
-                    raise SyncObjException(_HAS_STATE)
+            if engine.empty_at() is None:
+                raise SyncObjException(_HAS_STATE)
             journal, dump = (None if file is None else Path(file) for file in (journalFile, fullDumpFile))
             state = engine.state
             left = read_files(journal, dump, state.numbered, state.newest, len(state.consumers))
-            calls: int | None = engine.call(
-                pickled(zlib.compress(pickled(left))), Kind.LEFT, max(end_s - time.monotonic(), 0.0)
-            )
-        if calls is None:  # another program imported first
+            try:
+                is_imported = engine.import_state(pickled(zlib.compress(pickled(left))), end_s)
+            except InvalidRequest as error:
+                raise SyncObjException(str(error)) from error
+            except RaftkvError as error:
+                is_late = isinstance(error, Unavailable | Uncertain) and engine.follower.following
+                raise SyncObjException("Timeout" if is_late else reason_of(error)) from error
+        if not is_imported:
             raise SyncObjException(_HAS_STATE)
-        return calls
+        return left.call_count
 
     # Code versions.
 
@@ -437,10 +443,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
 
     @property
     def hasQuorum(self) -> bool:  # noqa: N802
-        """Whether a majority of the voters is reachable."""
+        """Whether a majority of the voters is reachable and can vote, which one that lost its data cannot."""
         self.__node_local("hasQuorum")
-        voters = [node for node in self.__view.nodes if node.votes]
-        return 2 * sum(node.role != "unreachable" for node in voters) > len(voters)
+        return self.__view.has_quorum
 
     @property
     def conf(self) -> SyncObjConf:

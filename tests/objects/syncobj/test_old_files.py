@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,9 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
+from raftkv.client.client import Now
 from raftkv.objects import syncobj
+from raftkv.objects.machine.journal import Journal
 from raftkv.objects.syncobj import ReplDict, SyncObjException
 from raftkv.objects.syncobj.old_files import Left, read_files
 from raftkv.objects.syncobj.signed_pickle import pickled
@@ -223,3 +226,22 @@ def run(code: str) -> str:
 def test_an_imported_state_is_pickled_under_its_released_name() -> None:
     """Replicas that still run release 0.1.0 must be able to unpickle the import record."""
     assert b"craftkv.objects.syncobj.old_files\nLeft\n" in pickled(Left({}, [], [], 1), 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("added", "total"), [(5, 5), (0, 16)])
+def test_a_call_just_before_the_commit_stops_the_import_if_it_changes_the_state(make, monkeypatch, added, total):
+    counter = make()
+    monkeypatch.setattr(syncobj.syncobj, "read_files", lambda *_: Left({"count": 16}, [], [], 1))
+    newest, calls = Journal._newest, [added]
+
+    def then_call(journal, client):
+        found = newest(journal, client)
+        if calls and isinstance(client, Now):
+            counter.add(calls.pop(), sync=True, timeout=SECONDS)
+        return found
+
+    monkeypatch.setattr(Journal, "_newest", then_call)
+    with pytest.raises(SyncObjException, match="already") if added else nullcontext():
+        counter.takeOver("journal")
+    assert (calls, counter.count) == ([], total)

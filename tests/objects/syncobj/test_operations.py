@@ -1,0 +1,79 @@
+"""What a cluster with files reports while its operator removes and wipes nodes."""
+
+import logging
+import queue
+import shutil
+from unittest.mock import Mock
+
+import pytest
+
+from raftkv.objects.syncobj import FAIL_REASON, SyncObjException
+from raftkv_cli.polling import wait_until
+from tests.objects.syncobj.conftest import SECONDS, addresses
+from tests.objects.syncobj.membership import all_vote, leader_of
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def start(make, tmp_path):
+    places = addresses(2)
+    return lambda number: make(
+        own=places[number], others=places, journalFile=str(tmp_path / str(number)), dynamicMembershipChange=True
+    )
+
+
+@pytest.fixture
+def pair(start):
+    pair = [start(0), start(1)]
+    assert [one.add(sync=True, timeout=SECONDS) for one in pair] == [1, 2]
+    return pair
+
+
+def outcome_of(change, node):
+    reasons = queue.Queue()
+    change(node.selfNode, lambda _, reason: reasons.put(reason))
+    return reasons.get(timeout=2 * SECONDS)
+
+
+def test_an_idle_leader_tries_to_replace_no_member(pair, monkeypatch, caplog):
+    caplog.set_level(logging.INFO)
+    leader_of(pair)
+    members = [one._SyncObj__engine.member for one in pair]
+    for member in members:
+        monkeypatch.setattr(member, "cluster", Mock(wraps=member.cluster))
+    wait_until("the leader has looked twice", lambda: any(one.cluster.call_count > 1 for one in members), SECONDS)
+    assert "admin_command" not in caplog.text
+
+
+def test_a_removed_node_is_not_ready_and_its_advice_brings_it_back(pair, start, tmp_path):
+    first, second = pair
+    assert outcome_of(first.removeNodeFromCluster, second) == FAIL_REASON.SUCCESS
+    wait_until("it is not ready", lambda: not second.isReady(), SECONDS)
+    with pytest.raises(SyncObjException, match=r"removed.*1\.raftkv"):
+        second.add(sync=True, timeout=SECONDS)
+    second.destroy_synchronous()
+    shutil.rmtree(tmp_path / "1.raftkv")
+    assert outcome_of(first.addNodeToCluster, second) == FAIL_REASON.SUCCESS
+    assert start(1).add(sync=True, timeout=SECONDS) == 3
+    wait_until("it votes", lambda: all_vote(first, 2), SECONDS)
+
+
+def test_a_pair_refuses_to_remove_its_stopped_member_and_names_the_way_out(pair, start, caplog):
+    first, second = pair
+    second.destroy_synchronous()
+    assert outcome_of(first.removeNodeFromCluster, second) == FAIL_REASON.REQUEST_DENIED
+    assert any("change_refused" in line and "raftkv recover" in line for line in caplog.messages)
+    assert start(1).add(sync=True, timeout=SECONDS) == 3
+    assert outcome_of(first.removeNodeFromCluster, second) == FAIL_REASON.SUCCESS
+
+
+def test_a_wiped_voter_gives_no_quorum(pair, start, tmp_path):
+    first, second = pair
+    wait_until("there is a quorum", lambda: first.hasQuorum, SECONDS)
+    second.destroy_synchronous()
+    wait_until("there is no leader", lambda: first._getLeader() is None, SECONDS)
+    shutil.rmtree(tmp_path / "1.raftkv")
+    wiped = start(1)
+    wait_until("it is connected", lambda: first.isNodeConnected(wiped.selfNode), SECONDS)
+    assert not first.getStatus()["has_quorum"]
