@@ -1,4 +1,4 @@
-# Builds the wheel of a tagged commit, and runs the demonstration from it.
+# Builds the sdist and the wheel of a tagged commit, and runs the demonstration from the wheel.
 name: release
 
 on:
@@ -24,5 +24,5 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: wheel
-          path: build/dist/*.whl
+          path: build/dist/*
           if-no-files-found: error
