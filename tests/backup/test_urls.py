@@ -79,7 +79,7 @@ def test_only_credentials_are_hidden(text, shown):
 
 
 @pytest.mark.usefixtures("own_logging")
-def test_a_missing_package_is_named_with_its_extra(monkeypatch):
+def test_a_missing_package_is_named(monkeypatch):
     """The command fails before it contacts anything."""
     monkeypatch.setitem(sys.modules, "fsspec", None)
     assert "pip install fsspec paramiko" in run("verify", "sftp://127.0.0.1/a", exit_code=2)
