@@ -22,11 +22,14 @@ class LocalReads:
     def __init__(self, transaction: BaseTransaction[Any, Any], state: LocalState) -> None:
         self._pool, self._attempt = transaction._pool, transaction._require_active()
         self._is_async = isinstance(transaction, AsyncTransaction)
+        self._can_rerun = transaction._contender is not None
         self._state = state
 
     async def read(self, reads: Sequence[Args], *, is_first: bool) -> tuple[int, list[Any]] | None:
         """Return a number that identifies the state, and its replies to `reads`; None if the node must be asked."""
-        if self._is_async:
+        if self._is_async and is_first:
+            if not self._can_rerun:  # the wait for a connection keeps gathered blocks from all reading at once
+                return None
             await asyncio.sleep(0)  # a task that polls with transactions must let the others run
         # A transaction that waits for a connection should do so before it reads, when nothing can conflict yet.
         if is_first and not (self._state.is_current() and self._pool.has_room):

@@ -4,6 +4,7 @@ import asyncio
 import math
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -12,7 +13,7 @@ import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedQueue, aio
 from raftkv.client import item_queues
 from raftkv.client.item_queues import _all_queues
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -185,3 +186,75 @@ def test_reruns_that_only_read_a_shared_item_stay_concurrent(client):
 
     in_threads(4, lambda customer: client.transact(lambda t: quote(t, customer), timeout=4 * DEADLINE_SECONDS))
     assert [items[customer] for customer in range(4)] == [10] * 4
+
+
+@pytest.mark.usefixtures("no_evictions")
+def test_a_call_waits_for_one_run_of_a_call_that_keeps_losing(client):
+    runs, quick_calls = [], []
+
+    def quick(t):
+        from_a_counter(client, t)
+        runs.append("quick")
+
+    def losing(t):
+        from_a_counter(client, t)
+        runs.append("losing")
+        if len(runs) == 2:
+            quick_calls.append(pool.submit(client.transact, quick))
+            wait_until("the quick call to queue", lambda: [*map(len, _all_queues().values())] == [2])
+        if len(runs) < 5:
+            client.incr("n")
+
+    with ThreadPoolExecutor(1) as pool:
+        client.transact(losing)
+        quick_calls[0].result()
+    assert runs[:3] == ["losing", "losing", "quick"]
+
+
+@pytest.mark.usefixtures("no_evictions")
+def test_all_queueing_of_a_call_has_one_deadline(client, monkeypatch):
+    items, runs, waits = ReplicatedDict(client, "items"), [], []
+    wait = item_queues._wait
+    monkeypatch.setattr(item_queues, "_wait", lambda woken, seconds: waits.append(woken) or wait(woken, seconds))
+
+    def read_until_the_timeout(t):
+        items.using(t).get_many(range(30))
+        time.sleep(0.5)
+        items.using(t).get("another")
+
+    def batch(t):
+        runs.append(items.using(t).get_many(range(30)))
+        items.using(t).update(dict.fromkeys(range(30), 1))
+        if len(runs) == 1:
+            items[0] = 2
+            return None
+        return pool.submit(client.transact, read_until_the_timeout, timeout=1).exception()
+
+    with ThreadPoolExecutor(1) as pool:
+        assert "for other transactions" in str(client.transact(batch))
+    assert len(set(waits)) == 1
+
+
+@pytest.mark.parametrize(("is_block", "yields"), [(True, False), (True, True), (False, False)])
+def test_gathered_transactions_on_an_embedded_node_do_not_all_read_first(node, client, is_block, yields):
+    totals, runs = aio.ReplicatedDict(node, "totals"), []
+
+    async def book(t, customer):
+        runs.append(customer)
+        total = await totals.using(t).get(customer, 0) + await totals.using(t).get("price", 1)
+        if yields:
+            await asyncio.sleep(0)
+        await totals.using(t).set(customer, total)
+
+    async def order(customer):
+        if not is_block:
+            return await node.async_client.transact(lambda t: book(t, customer), timeout=DEADLINE_SECONDS)
+        async with node.async_client.transaction(timeout=DEADLINE_SECONDS) as t:
+            return await book(t, customer)
+
+    async def main():
+        for _ in range(2):  # a client's first transactions also send HELLO
+            await asyncio.gather(*[order(number % 80) for number in range(160)])
+
+    asyncio.run(main())
+    assert len(runs) == 320
