@@ -102,7 +102,8 @@ class Source:
         """
         self._connection.log_in()
         self.call("SCAN", 0, "COUNT", 1)
-        expire_time, *limits = self.pipeline([("PEXPIRETIME", ""), *LIMIT_REQUESTS])
+        # Any key will do, except the empty one, which the rule `%R~*` does not cover.
+        expire_time, *limits = self.pipeline([("PEXPIRETIME", "raftkv"), *LIMIT_REQUESTS])
         self.has_expire_time = isinstance(expire_time, int)
         self._client_limits = b" ".join(word for reply in limits if isinstance(reply, list) for word in reply)
 

@@ -60,6 +60,8 @@ def test_each_denied_command_is_noted_once(sides, tmp_path):
     assert notes(sides).count("+eval_ro") == 1
     sides.restrict(*rules, "+eval_ro")
     assert notes(sides) == ""
+    sides.restrict("%R~*", *rules[1:], "+eval_ro")
+    assert notes(sides) == ""
     sides.restrict("~*", "+@read")
     assert sorted(re.findall(r"denies (\w+)", notes(sides))) == [
         "COMMAND",

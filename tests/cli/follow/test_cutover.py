@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from raftkv.client.direct import DirectConnection
+from raftkv.errors import ReplyError
 from raftkv_cli.devcluster.processes import HOST
 from raftkv_cli.redis_import import console
 from tests.cli.follow.sides import refusal
@@ -64,3 +65,16 @@ def test_a_refused_write_does_not_end_the_move_but_a_failed_script_does(sides):
         follower.round()
         sides.target.pipeline([("EVAL", "redis.call('SET', 'k', 1) return redis.error_reply('NOPERM mine')", 0)])
         assert "EVAL at" in refusal(follower.round)
+
+
+@pytest.mark.long
+def test_a_cutover_needs_neither_config_nor_write_access(sides, capsys):
+    sides.change("SET k 1 EX 3600")
+    sides.restrict("%R~*", "+@all", "-config")
+    with sides.following() as follower:
+        sides.change("INCR k", "ACL SETUSER default -@write")
+        refusals = sides.source.pipeline([("INCR", "k"), ("EVAL", "return redis.call('INCR', 'k')", 0)])
+        assert all(isinstance(reply, ReplyError) for reply in refusals)
+        assert sides.cut_over(follower).problems == []
+    assert sides.target.call("GET", "k") == b"2"
+    assert "-@write" in capsys.readouterr().err

@@ -233,6 +233,16 @@ def test_the_script_runs_while_the_source_takes_no_writes(tmp_path):
         assert not source.denials.take_notes()
 
 
+def test_a_small_page_runs_no_full_garbage_collection(tmp_path):
+    """That would visit every cached script, and free another script's garbage."""
+    with running_redis(tmp_path) as server, measured_source(server) as (source, _):
+        server.call("XADD", "k", "*", "f", "v")
+        server.pipeline([("SCRIPT", "LOAD", f"return {number}") for number in range(5000)])
+        server.call("EVAL", "local garbage = string.rep('x', 1e7); collectgarbage()", 0)
+        assert read_all(source, "stream") == [b"v"]
+        assert ServerInfo(server.call("INFO", "memory")).number("used_memory_lua") > 1e7
+
+
 def test_a_key_that_changes_its_type_does_not_count_as_a_refusal_of_the_script(tmp_path):
     with running_redis(tmp_path) as server, measured_source(server) as (source, _):
         server.call("SET", "k", "v")

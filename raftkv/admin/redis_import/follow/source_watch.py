@@ -59,5 +59,6 @@ def _write_notes(source: Source, info: ServerInfo) -> Iterator[str]:
             return
     yield (
         "the source still accepts writes, and later ones are not copied; "
-        "`CONFIG SET min-replicas-to-write 99` makes it refuse them"
+        "`CONFIG SET min-replicas-to-write 99` makes it refuse them. Without CONFIG, add `-@write` to the rules of "
+        "its users; this check cannot see that"
     )
