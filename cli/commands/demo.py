@@ -42,9 +42,9 @@ from raftkv_cli.reporter import TerminalReporter
 
 WRITERS = 6
 LOAD_SECONDS = 2.0
-STEP_SECONDS = 20.0
+STEP_SECONDS = 60.0
 """The demo fails if a single step takes longer than this."""
-COMPACT_ENTRIES = 400
+COMPACT_ENTRIES = 200
 """Small enough that the log is compacted during the run, so that a node without state needs a snapshot."""
 NODE_OPTIONS = ("--compact-entries", str(COMPACT_ENTRIES), "--log-format", "json")
 VERIFY_BATCH = 500
@@ -74,6 +74,10 @@ class Demo:
         """The client addresses of the running nodes."""
         running = [name for name, process in self.nodes.running.items() if process.exit_code is None]
         return ",".join(self.nodes.spec(name).client for name in running)
+
+    def client(self) -> Client[bytes]:
+        """Return a new client of the running nodes."""
+        return Client(f"raftkv://{self.servers}", timeout=STEP_SECONDS)
 
     def announce(self, text: str) -> None:
         """Print a progress message, unless quiet."""
@@ -200,7 +204,18 @@ def _restart_killed_node(state: Demo, writers: Writers, name: str) -> None:
     )
 
 
+def _wait_for_compaction(state: Demo) -> None:
+    """Wait until no node has the whole log. On a slow machine, the clients need longer to write that many entries."""
+
+    def is_compacted(name: str) -> bool:
+        log = state.nodes.log_path(name)
+        return any(_first_event(log, event) for event in ("log_compacted", "snapshot_installed"))
+
+    wait_until("the logs to be compacted", lambda: all(map(is_compacted, state.nodes.running)), STEP_SECONDS)
+
+
 def _delete_state_store(state: Demo, writers: Writers) -> None:
+    _wait_for_compaction(state)
     status = wait_until("the status", lambda: _status(state), STEP_SECONDS)
     name = next(spec.name for spec in state.nodes.specs if spec.name != status.leader)
     state.announce(f"{name}, a follower, is killed and its state store deleted while the clients write")
@@ -214,8 +229,8 @@ def _delete_state_store(state: Demo, writers: Writers) -> None:
     seconds = time.monotonic() - before
     with writers.paused():
         index, digest = _wait_for_equal_digests(state)
-    installed = _snapshot_installed(log, log_begin)
-    origin = "the log, not from a snapshot" if installed is None else f"a snapshot at {installed}"
+    installed = _first_event(log, "snapshot_installed", log_begin)
+    origin = "the log, not from a snapshot" if installed is None else f"a snapshot at {installed['index']}"
     state.found(
         "state store deleted",
         f"{name} restored in {seconds:.1f} s from {origin}; all three hold digest {digest[:16]} at {index}",
@@ -250,8 +265,8 @@ def _wait_for_equal_digests(state: Demo) -> tuple[int, str]:
     return wait_until("equal digests on all nodes", equal, STEP_SECONDS)
 
 
-def _snapshot_installed(log: Path, begin: int) -> int | None:
-    """Return the index of the first snapshot installation in the node's log after byte `begin`, or None."""
+def _first_event(log: Path, name: str, begin: int = 0) -> dict[str, object] | None:
+    """Return the first event called `name` in the node's log after byte `begin`, or None."""
     with log.open("rb") as file:
         file.seek(begin)
         for line in file:
@@ -259,9 +274,8 @@ def _snapshot_installed(log: Path, begin: int) -> int | None:
                 event = msgspec.json.decode(line, type=dict[str, object])
             except (msgspec.MsgspecError, UnicodeDecodeError):
                 continue
-            index = event.get("index")
-            if event.get("event") == "snapshot_installed" and isinstance(index, int):
-                return index
+            if event.get("event") == name:
+                return event
     return None
 
 
@@ -275,7 +289,7 @@ def _check_every_write(state: Demo, writers: Writers) -> None:
 def _undo_flushall(state: Demo, writers: Writers) -> None:
     state.announce("a client sends FLUSHALL by mistake; it is found in the history, and the keys are put back")
     admin = Admin(state.servers, TerminalReporter())
-    with Client(f"raftkv://{state.servers}") as client:
+    with state.client() as client:
         before = Place(max(node.applied or 0 for node in admin.status().nodes))
         client.flushall()
         left = client.dbsize()
@@ -309,7 +323,7 @@ def _read_back(state: Demo, writers: Writers) -> tuple[int, int, int]:
 def _kill_worker(state: Demo) -> None:
     state.announce("a worker starts a task that increments a counter, and is killed with SIGKILL before it commits")
     url, directory = f"raftkv://{state.servers}", state.nodes.log_path(state.nodes.specs[0].name).parent
-    with Client(url) as client, demo_worker.running_worker(url, directory / "worker1.out") as first:
+    with state.client() as client, demo_worker.running_worker(url, directory / "worker1.out") as first:
         task = demo_worker.define(Tasks(client)).enqueue()
         wait_until("the task to start", lambda: task.info().state == "running", STEP_SECONDS)
         with demo_worker.running_worker(url, directory / "worker2.out"):
@@ -349,7 +363,7 @@ def _lose_all_directories(state: Demo, writers: Writers) -> None:
     _wait_for_equal_digests(state)
     seconds = time.monotonic() - began
     count, missing, wrong = _read_back(state, writers)
-    with Client(f"raftkv://{state.servers}") as client:
+    with state.client() as client:
         has_last = bool(client.exists(LAST_KEY))
     state.found(
         "all directories deleted",
@@ -361,7 +375,7 @@ def _lose_all_directories(state: Demo, writers: Writers) -> None:
 
 def _write_and_await_upload(state: Demo) -> float:
     """Write `LAST_KEY`, and return the seconds until the leader reports that it is backed up."""
-    with Client(f"raftkv://{state.servers}") as client:
+    with state.client() as client:
         client.set(LAST_KEY, "written")
     written = time.monotonic()
     admin = Admin(state.servers)

@@ -16,13 +16,15 @@ from raftkv.tasks import Job, Task, Tasks
 
 LEASE_SECONDS: Final = 2
 TASK_SECONDS: Final = 2
+_FIRST_ATTEMPT_SECONDS: Final = 60
+"""The first attempt must still be running when its worker is killed, even on a busy machine."""
 COUNTER: Final = "demo:commits"
 _URL: Final = "DEMO_CLUSTER_URL"
 
 
 def _slow_increment(job: Job) -> int:
     job.writes.incr(COUNTER)
-    time.sleep(TASK_SECONDS)
+    time.sleep(_FIRST_ATTEMPT_SECONDS if job.attempt == 1 else TASK_SECONDS)
     return job.attempt
 
 
