@@ -241,3 +241,20 @@ def test_transfers_are_serializable_through_leader_kills():
         for worker in workers:
             worker.result()
         bank.check()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kind", "add"), [(ReplicatedDict, call("set", "c", 3)), (ReplicatedList, call("append", 3))])
+def test_a_length_is_checked_although_the_write_reads_nothing(kind, add):
+    with node_at(None) as node:
+        client = node.client.within(DEADLINE_SECONDS)
+        target = kind(client, "target")
+
+        def add_if_empty():
+            with client.transaction() as t:
+                assert len(target.using(t)) == 0
+                add(target.using(t))
+                FILL[kind](target)
+
+        with pytest.raises(WatchFailed):
+            add_if_empty()
