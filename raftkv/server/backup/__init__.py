@@ -5,5 +5,7 @@
     export.py         serves a consistent copy of the state, a page at a time
     schedule.py       the leader's full backups
     uploader.py       uploads new entries for the continuous backup
+    confirmations.py  decides when a reply that waits for those uploads may be sent
     upkeep.py         checks that a full backup leads to those entries, and deletes old ones
+    bridge.py         how their threads reach the event loop
 """

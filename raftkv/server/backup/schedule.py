@@ -16,10 +16,9 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -30,11 +29,11 @@ from raftkv.backup.redaction import redacted_after_login
 from raftkv.backup.requests import Destination
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.backup.watchdog import Watchdog
-from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Refused, Unavailable
+from raftkv.errors import BackupError, RaftkvError
 from raftkv.raft import Role
 from raftkv.replica.replica import Replica
+from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.export import Exports
-from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.identity import Identity
 from raftkv.text.files import expand_path
@@ -53,17 +52,18 @@ VANISHED: Final = (
     "the earlier backups have disappeared from backup_to. If a mount is missing, the new ones are on the wrong disk"
 )
 
-_Result = TypeVar("_Result")
-
 
 class Upkeep(Protocol):
     """What a continuous backup or an automatic restore adds to the schedule, in its thread."""
 
     def is_due(self) -> bool:
-        """Return whether the leader should call `needs_backup` although no backup is due."""
+        """Return whether the leader should call `maintain` although no backup is due."""
+
+    def maintain(self) -> None:
+        """Audit the destination and delete old backups, if that is due. It is called before each backup, and blocks."""
 
     def needs_backup(self) -> bool:
-        """Return whether a full backup must be made at once. It is called before each backup, and may block."""
+        """Return whether the last `maintain` has found that a full backup must be made at once."""
 
     def backup_begun(self, source: Source) -> Callable[[], None]:
         """Note the start of a backup, on the event loop. Return what to call once it is verified."""
@@ -83,9 +83,10 @@ class BackupSchedule:
         identity: its identity.
         replica: its replica.
         exports: provides the pages.
-        runtime: its event loop.
+        loop: its event loop.
         wall_ms: its wall clock.
         dedicated: whether the process runs only this node.
+        connected: with `take_over`, the destination as the start has opened it. Its stores are thread-safe.
     """
 
     def __init__(
@@ -94,25 +95,26 @@ class BackupSchedule:
         identity: Identity,
         replica: Replica,
         exports: Exports,
-        runtime: EventLoopRuntime,
+        loop: LoopBridge,
         wall_ms: Callable[[], int],
         *,
         dedicated: bool = False,
+        connected: Location | None = None,
     ) -> None:
         self._child: ChildBackupSet | None = None
         self._settings = settings
         self._where = settings.backup_to or ""
         self.uses_child = dedicated and "://" in self._where and not settings.take_over
         self.may_be_mount = "://" not in self._where or self._where.startswith(("file://", "sftp://", "ssh://"))
-        self.connected: Location | None = None
-        """With `take_over`, the destination as the start has opened it, until a failure. Its stores are thread-safe."""
+        self.connected = connected
+        """None after a failure."""
         self._stall_s = STALL_S
         self._watchdog: Watchdog | None = None
         self._has_failed = False
         self._identity = identity
         self._replica = replica
         self._exports = exports
-        self._runtime = runtime
+        self._loop = loop
         self._wall_ms = wall_ms
         self._stop = threading.Event()
         self._wake = threading.Event()
@@ -121,10 +123,11 @@ class BackupSchedule:
         self.last_success_ms = 0
         """When the newest backup that this node knows of was taken, in Unix milliseconds; 0 until it has led."""
         self.failures = 0
-        self.upkeep: Upkeep | None = None
+        self._upkeep: Upkeep | None = None
 
-    def start(self) -> None:
-        """Start the thread."""
+    def start(self, upkeep: Upkeep | None = None) -> None:
+        """Start the thread, which also runs `upkeep`."""
+        self._upkeep = upkeep
         self._thread.start()
 
     def stop(self) -> None:
@@ -135,16 +138,12 @@ class BackupSchedule:
             self._thread.join(STOP_S)
         if (child := self._child) is not None:
             child.kill()
-        if self.upkeep is not None:
-            self.upkeep.close()
+        if self._upkeep is not None:
+            self._upkeep.close()
 
     def wake(self) -> None:
         """Look for work now, instead of at the next poll. Thread-safe."""
         self._wake.set()
-
-    def is_stopping(self) -> bool:
-        """Return whether the node has halted. Thread-safe."""
-        return self._stop.is_set() or self._runtime.halted
 
     @property
     def progress_s(self) -> float:
@@ -166,14 +165,16 @@ class BackupSchedule:
                         continue
                     if shards.splits and shards.slots != slots:
                         next_s, slots = 0.0, shards.slots
-                is_due, upkeep = time.monotonic() >= next_s, self.upkeep
-                if (is_due or (upkeep is not None and upkeep.is_due())) and self.on_loop(self._leads):
+                is_due, upkeep = time.monotonic() >= next_s, self._upkeep
+                if (is_due or (upkeep is not None and upkeep.is_due())) and self._loop.on_loop(self._leads):
+                    if upkeep is not None:
+                        upkeep.maintain()
                     is_needed = upkeep is not None and upkeep.needs_backup()
                     if is_due or is_needed:
                         next_s = self._attempt(slots, is_needed=is_needed)
                         self._has_failed = False
             except Exception as error:
-                if self.is_stopping():
+                if self._loop.is_stopping():
                     return
                 self.failures += 1
                 self._has_failed = True
@@ -203,7 +204,7 @@ class BackupSchedule:
         try:
             left_ms = watchdog.run(work)
         finally:
-            self._runtime.call_from_thread(self._exports.end, watchdog)
+            self._loop.call_soon(partial(self._exports.end, watchdog))
             if watchdog.has_expired:
                 self._stall_s = min(2 * self._stall_s, _LONGEST_STALL_S)
                 if self._child is not None:
@@ -215,10 +216,10 @@ class BackupSchedule:
 
     @contextmanager
     def _open_backups(self, watchdog: Watchdog) -> Iterator[BackupSet | ChildBackupSet]:
-        identity, origin = self._identity, self.on_loop(self._exports.origin)
+        identity, origin = self._identity, self._loop.on_loop(self._exports.origin)
         must_exist = self._settings.restore_if_empty
         destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin, must_exist)
-        if self.uses_child or (self.upkeep is not None and only_child_reaches(self._where)):
+        if self.uses_child or (self._upkeep is not None and only_child_reaches(self._where)):
             with closing(ChildBackupSet(destination, watchdog.note_progress)) as self._child:
                 for warning in self._child.warnings():
                     self._warn_unverified(warning)
@@ -253,10 +254,10 @@ class BackupSchedule:
 
     def _begin_export(self, reader: Watchdog) -> tuple[Source, Callable[[], None]]:
         source = self._exports.begin(reader, lambda: self._stop.is_set() or reader.has_expired)
-        if self.upkeep is None:
+        if self._upkeep is None:
             return source, lambda: None
         source = replace(source, clock_ms=self._replica.machine.clock_ms)
-        return source, self.upkeep.backup_begun(source)
+        return source, self._upkeep.backup_begun(source)
 
     def _back_up(self, backups: BackupSet | ChildBackupSet, watchdog: Watchdog) -> Source:
         def after_page(rows: int, total: int) -> None:
@@ -265,8 +266,8 @@ class BackupSchedule:
 
         watchdog.advance()
         started_s = time.monotonic()
-        source, note_verified = self.on_loop(partial(self._begin_export, watchdog))
-        pages = iter(lambda: self.on_loop(partial(self._exports.next_page, watchdog)), None)
+        source, note_verified = self._loop.on_loop(partial(self._begin_export, watchdog))
+        pages = iter(lambda: self._loop.on_loop(partial(self._exports.next_page, watchdog)), None)
         manifest = backups.add(source, pages, self._settings.backup_key, after_page)
         watchdog.advance()
         self.last_success_ms = source.created_ms
@@ -299,32 +300,7 @@ class BackupSchedule:
     def prune_log(self) -> None:
         """Have the upkeep delete what it no longer needs. Call it in the schedule's thread."""
         try:
-            for name in () if self.upkeep is None else self.upkeep.prune():
+            for name in () if self._upkeep is None else self._upkeep.prune():
                 self._replica.events.info("backup_deleted", location=self._shown(name))
         except BackupError as error:
             self._replica.events.warning("backup_not_deleted", reason=str(error))
-
-    def call_soon(self, call: Callable[[], None]) -> None:
-        """Have `call` made on the event loop, without waiting for it."""
-        self._runtime.call_from_thread(call)
-
-    def stop_node(self, error: RaftkvError) -> None:
-        """Have the node fail with `error`. Thread-safe."""
-        self._runtime.call_from_thread(self._runtime.fail, error)
-
-    def on_loop(self, call: Callable[[], _Result]) -> _Result:
-        """Return the result of `call`, made on the event loop. Only a refusal is raised here; a failure of the store
-        stops the node, as in any other read."""
-        future: Future[_Result] = Future()
-
-        def run() -> None:
-            try:
-                future.set_result(call())
-            except (Refused, InvalidRequest) as error:
-                future.set_exception(error)
-
-        self._runtime.call_from_thread(run)
-        while not self.is_stopping():
-            with suppress(TimeoutError):
-                return future.result(POLL_S / 5)
-        raise Unavailable("the node is stopping")

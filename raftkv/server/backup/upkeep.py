@@ -20,6 +20,7 @@ from raftkv.continuous.requests import Audit, FindFork, Has, IsListed, Open, Pru
 from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError
 from raftkv.replica.replica import Replica
+from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.schedule import RETRY_MS, VANISHED, BackupSchedule
 from raftkv.server.settings import NodeSettings
 
@@ -50,6 +51,7 @@ class LogUpkeep:
         self,
         settings: NodeSettings,
         replica: Replica,
+        loop: LoopBridge,
         schedule: BackupSchedule,
         ancestors: tuple[Ancestor, ...],
         describe: Callable[[], Source],
@@ -62,11 +64,13 @@ class LogUpkeep:
         """A takeover leaves that until the node serves."""
         self._replica = replica
         self._events = replica.events
+        self._loop = loop
         self._schedule = schedule
         self._ancestors = ancestors
         self._describe = describe
         self._worker = self.new_worker(TIMEOUT_S)
         self._backup_requested = threading.Event()
+        self._needs_backup = False
         self._audited = Mark()
         self._next_audit_s = self._retry_s = 0.0
         delays_s = FORK_CHECKS_S if settings.restore_if_empty else ()
@@ -78,7 +82,7 @@ class LogUpkeep:
         """Return a worker for the node's destination."""
         where, key, schedule = self.settings.backup_to or "", self.settings.backup_key, self._schedule
         return Worker(
-            where, key, timeout_s, schedule.is_stopping, in_child=schedule.uses_child, connected=schedule.connected
+            where, key, timeout_s, self._loop.is_stopping, in_child=schedule.uses_child, connected=schedule.connected
         )
 
     def needs_new_child(self) -> bool:
@@ -103,7 +107,7 @@ class LogUpkeep:
     def open(self, worker: Worker) -> None:
         """Open the node's log in `worker`, and notice whether a mount has gone or returned. It blocks."""
         position, tip = self.position, self.position.mark.tip
-        header = Header(self._schedule.on_loop(self._describe), self._ancestors)
+        header = Header(self._loop.on_loop(self._describe), self._ancestors)
         self.log_name = log_name(header.source)
         has_name = bool(header.source.founding or header.ancestors)  # the founding id will be part of it
         is_new = worker.call(Open(header, must_exist=self.settings.restore_if_empty, writes_header=has_name))
@@ -150,12 +154,18 @@ class LogUpkeep:
     def _is_unsettled(self) -> bool:
         return bool(self.problem) or not self.position.is_based
 
-    def needs_backup(self) -> bool:
-        if self._backup_requested.is_set():
+    def maintain(self) -> None:
+        self._needs_backup = self._backup_requested.is_set()
+        if self._needs_backup:
             self._backup_requested.clear()
-            return True
-        if not self._is_audit_due():
-            return False
+        elif self._is_audit_due():
+            self._audit_and_prune()
+            self._needs_backup = bool(self.position.gap)
+
+    def needs_backup(self) -> bool:
+        return self._needs_backup
+
+    def _audit_and_prune(self) -> None:
         self._audited = self.position.mark
         self._fork_checks_s = [due_s for due_s in self._fork_checks_s if due_s > time.monotonic()]
         try:
@@ -174,7 +184,6 @@ class LogUpkeep:
             self._schedule.prune_log()
         self._retry_s = min(2 * self._retry_s or 1.0, RETRY_MS / 1000) if self._is_unsettled() else 0.0
         self._next_audit_s = time.monotonic() + (self._retry_s or AUDIT_EVERY_S)
-        return bool(self.position.gap)
 
     def _look_for_fork(self) -> None:
         fork = self._worker.call(FindFork())

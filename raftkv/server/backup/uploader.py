@@ -23,13 +23,15 @@ from raftkv.continuous.branch import Branch
 from raftkv.continuous.entries import Entries
 from raftkv.continuous.lag import Lag
 from raftkv.continuous.pieces import Point
-from raftkv.continuous.requests import CheckClaim, Has, Preload
+from raftkv.continuous.requests import Has, Preload
 from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError, Fenced, RaftkvError, Unavailable
 from raftkv.history.keeper import Keeper
 from raftkv.raft import Role
 from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.replica.replica import Replica
+from raftkv.server.backup.bridge import LoopBridge
+from raftkv.server.backup.confirmations import Confirmations, State
 from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.backup.upkeep import LogUpkeep
 from raftkv.server.monotonic import monotonic_ms
@@ -54,12 +56,12 @@ _POLL_S: Final = 0.005
 class LogUploader:
     """Uploads the entries in `history` every `interval_ms`. Call its public methods on the event loop, except `join`.
 
-    `health_of` returns the latest report of a peer.
+    Args:
+        health_of: returns the latest report of a peer.
+        note_acknowledged: called in the thread before a confirmation, with the log and its last entry.
 
     Attributes:
-        confirmed: the highest ticket of `request_confirmation` whose entries are known to be restorable.
-        on_confirmed: called on the event loop when that rises.
-        note_acknowledged: called in the thread before that, with the log and its last entry.
+        on_confirmed: called on the event loop when `confirmed` rises.
     """
 
     def __init__(
@@ -67,13 +69,16 @@ class LogUploader:
         interval_ms: int,
         replica: Replica,
         history: Keeper,
+        loop: LoopBridge,
         schedule: BackupSchedule,
         upkeep: LogUpkeep,
         health_of: Callable[[NodeId], Health | None],
+        note_acknowledged: Callable[[str, int], None] = lambda log, index: None,
     ) -> None:
         self._interval_ms = interval_ms
         self._replica = replica
         self._history = history
+        self._loop = loop
         self._schedule = schedule
         self._upkeep = upkeep
         self._health_of = health_of
@@ -84,11 +89,11 @@ class LogUploader:
         self._stopping = threading.Event()
         self._position = upkeep.position
         self._takes_over = upkeep.settings.take_over
-        self.note_acknowledged: Callable[[str, int], None] = lambda log, index: None
+        self._note_acknowledged = note_acknowledged
+        self._tickets = Confirmations(interval_ms / 1000 if self._takes_over else None)
         upkeep.on_change = self._position_changed
 
         # Changed on the event loop.
-        self.confirmed = self._requested = 0
         self.on_confirmed: Callable[[], None] = lambda: None
         self._lag = Lag(monotonic_ms())
         self._led_term = 0
@@ -103,15 +108,12 @@ class LogUploader:
         self._branch: Branch | None = None
         self._done_index = 0
         """The entries up to here are uploaded, or are left to the next leader."""
-        self._served = 0
-        """The last ticket for which an upload has succeeded. It is `_unproven` until a full backup leads to it."""
-        self._unproven = False
         self._replaced_index = 0
         """The entries up to here could not be read, and a full backup was requested in their place."""
         self._failures = self._failures_in_row = 0
         self._failure = ""
-        self._pieces = self._proven_index = 0
-        self._logged_s = self._next_claim_check_s = 0.0
+        self._pieces = 0
+        self._logged_s = 0.0
         self._checked_s = time.monotonic()
 
     def start(self) -> None:
@@ -134,11 +136,16 @@ class LogUploader:
         is_forked = self._replica.role is Role.LEADER and bool(self._upkeep.fork)
         return BackupLogReport(self._interval_ms, index, lag_ms, self._failures, self._problem(), is_forked)
 
+    @property
+    def confirmed(self) -> int:
+        """The highest ticket of `request_confirmation` whose entries are known to be restorable."""
+        return self._tickets.newest[State.CONFIRMED]
+
     def request_confirmation(self) -> int:
         """Upload all that is applied without delay, and return a ticket for it. Only a leader confirms tickets."""
-        self._requested += 1
+        ticket = self._tickets.request()
         self._upload_now()
-        return self._requested
+        return ticket
 
     async def finish(self, may_extend: Callable[[], bool] = lambda: True) -> None:
         """Upload the rest. The node has stopped serving clients. Only `may_extend` lets that exceed `FINISH_S`."""
@@ -147,9 +154,9 @@ class LogUploader:
         self._stopping.set()
         self._upload_now()
         started_s, failures, has_warned = time.monotonic(), self._failures, False
-        while self._is_unfinished() or (self._leads_log() and self._served < ticket and self._failures == failures):
+        while self._is_unfinished() or (self._awaits_upload(ticket) and self._failures == failures):
             since_s = max(started_s, self._progress_s()) if may_extend() else started_s
-            if time.monotonic() >= since_s + FINISH_S or self._schedule.is_stopping():
+            if time.monotonic() >= since_s + FINISH_S or self._loop.is_stopping():
                 break
             if not self._lacks_writes() and self._failures >= failures + _LAST_ATTEMPTS:
                 break
@@ -176,7 +183,7 @@ class LogUploader:
                 event.set()
 
     def _position_changed(self) -> None:
-        if self._unproven:
+        if self._tickets.any_before(State.PROVEN):
             self._upload_now()
 
     def _progress_s(self) -> float:
@@ -188,7 +195,7 @@ class LogUploader:
 
     def _lacks_writes(self) -> bool:
         """Return whether an acknowledged write may be missing."""
-        return self.backed_up_index() < (self._proven_index if self._takes_over else self._write_index)
+        return self.backed_up_index() < (self._tickets.proven_index if self._takes_over else self._write_index)
 
     def _is_unfinished(self) -> bool:
         if not self._has_log():
@@ -196,6 +203,9 @@ class LogUploader:
         if self._replica.role is Role.LEADER:
             return self.backed_up_index() < self._due_index
         return max(self._done_index, self.backed_up_index()) < self._due_index
+
+    def _awaits_upload(self, ticket: int) -> bool:
+        return self._leads_log() and self._tickets.newest[State.UPLOADED] < ticket
 
     def _leads_log(self) -> bool:
         return self._replica.role is Role.LEADER and self._due_index > 0 and self._has_log()
@@ -216,7 +226,7 @@ class LogUploader:
         self._lag.applied(entry.index, self.backed_up_index(), monotonic_ms())
 
     def _confirm(self, ticket: int) -> None:
-        self.confirmed = ticket
+        self._tickets.confirm(ticket)
         self.on_confirmed()
 
     def _leader_health(self) -> Health | None:
@@ -252,7 +262,7 @@ class LogUploader:
             with suppress(RaftkvError):  # the first upload reports it
                 worker.call(Preload())
             retry_s = 0.0
-            while not self._schedule.is_stopping():
+            while not self._loop.is_stopping():
                 if not self._has_work():
                     self._wake.wait(min(self._interval_ms / 1000, CHECK_EVERY_S) if self._takes_over else CHECK_EVERY_S)
                     self._wake.clear()
@@ -262,10 +272,10 @@ class LogUploader:
                 try:
                     self._step(worker)
                 except Fenced as error:
-                    self._schedule.stop_node(error)
+                    self._loop.stop_node(error)
                     return
                 except Exception as error:
-                    if self._schedule.is_stopping():
+                    if self._loop.is_stopping():
                         return
                     self._failed(error)
                     retry_s = min(2 * retry_s or _FIRST_RETRY_S, _LONGEST_RETRY_S)
@@ -279,22 +289,22 @@ class LogUploader:
     def _has_work(self) -> bool:
         if self._has_log() and self._due_index > self._done_index:
             return True
-        is_awaited = self._requested > self._served or (self._unproven and self._is_restorable())
+        is_awaited = self._tickets.any_before(State.PROVEN if self._is_restorable() else State.UPLOADED)
         if (is_awaited or self._is_claim_check_due()) and self._leads_log():
             return True
         return self._is_check_due(IDLE_CHECK_EVERY_S)
 
     def _is_claim_check_due(self) -> bool:
         """An idle node must notice its successor too. A stopping one need not."""
-        return self._takes_over and time.monotonic() >= self._next_claim_check_s and not self._stopping.is_set()
+        return self._tickets.is_claim_check_due() and not self._stopping.is_set()
 
     def _is_restorable(self) -> bool:
         return self._position.index >= self._done_index and self._position.vanished is None
 
     def _step(self, worker: Worker) -> None:
         """Upload, and confirm the tickets that were issued before that began."""
-        ticket = self._requested
-        is_awaited = self._leads_log() and (ticket > self._served or self._unproven)
+        ticket = self._tickets.newest[State.REQUESTED]
+        is_awaited = self._leads_log() and ticket > self._tickets.newest[State.PROVEN]
         self._upload(worker)
         relies_on_claim = self._takes_over and not self._stopping.is_set()  # it goes missing with the pieces
         if (is_awaited and not relies_on_claim) or self._is_check_due(CHECK_EVERY_S):
@@ -302,30 +312,23 @@ class LogUploader:
         if is_awaited:
             self._prove(worker, ticket)
         if self._is_claim_check_due():
-            self._check_claim(worker)
+            self._tickets.check_claim(worker)
         self._failure, self._failures_in_row = "", 0
 
     def _prove(self, worker: Worker, ticket: int) -> None:
-        self._unproven = True
         if not self._position.is_based and not self._position.gap:  # the schedule may be busy with a full backup
             self._upkeep.audit(worker)
         if self._is_restorable():
-            self._check_claim(worker)  # only now, so that any successor finds these entries
-            self._unproven, self._proven_index = False, self._done_index
-            self.note_acknowledged(self._upkeep.log_name, self._done_index)
-            self._schedule.call_soon(partial(self._confirm, ticket))
-        self._served = ticket
-
-    def _check_claim(self, worker: Worker) -> None:
-        if self._takes_over:
-            if reason := worker.call(CheckClaim()):
-                raise Fenced(reason)
-            self._next_claim_check_s = time.monotonic() + self._interval_ms / 1000
+            self._tickets.prove(worker, ticket, self._done_index)
+            self._note_acknowledged(self._upkeep.log_name, self._done_index)
+            self._loop.call_soon(partial(self._confirm, ticket))
+        else:
+            self._tickets.uploaded(ticket)
 
     def _stop_if_fenced(self, worker: Worker) -> None:
         """A node whose claim is only missing must go on uploading, because it may have the last copy of its data."""
         try:
-            self._check_claim(worker)
+            self._tickets.check_claim(worker)
         except BackupError as error:
             if isinstance(error, Fenced):
                 raise
@@ -382,7 +385,7 @@ class LogUploader:
             at = self._replica.machine.position
             return Point(at.index, at.clock_ms, at.digest), at.offsets.cluster_ms
 
-        present, offset_ms = self._schedule.on_loop(flush)
+        present, offset_ms = self._loop.on_loop(flush)
         return Entries(self._history.spans(present.index), present, offset_ms)
 
     def _failed(self, error: Exception) -> None:

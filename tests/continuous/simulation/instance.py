@@ -22,6 +22,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft import Role
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member
+from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.export import Exports
 from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.backup.upkeep import LogUpkeep
@@ -86,10 +87,11 @@ class Instance:
         disk.history_start = disk.history_start or self._present()
         exports = Exports(self, disk, disk.identity, self._wall_ms, lambda *timer: None)
         exports.claim = self.claim
-        schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, self, self._wall_ms)
-        schedule.upkeep = LogUpkeep(settings, self, schedule, disk.ancestors, exports.describe_present)
+        loop = LoopBridge(self)
+        schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, loop, self._wall_ms)
+        upkeep = LogUpkeep(settings, self, loop, schedule, disk.ancestors, exports.describe_present)
         interval_ms = settings.tuning.backup_log_ms
-        self.uploader = LogUploader(interval_ms, self, self, schedule, schedule.upkeep, lambda node: None)
+        self.uploader = LogUploader(interval_ms, self, self, loop, schedule, upkeep, lambda node: None)
         self.uploader.start()
         if self.applied_index:
             self._apply(EntryKind.NOOP, b"")
@@ -97,7 +99,7 @@ class Instance:
             self._apply(EntryKind.CONFIGURATION, disk.configuration)
         if not self.machine.founding:
             self._execute("DEL nothing")  # the first batch stores the founding id
-        schedule.start()
+        schedule.start(upkeep)
         self.has_started = True
 
     def _restore(self):

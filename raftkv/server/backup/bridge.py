@@ -1,0 +1,51 @@
+"""How the backup's threads reach the node's event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from raftkv.errors import InvalidRequest, RaftkvError, Refused, Unavailable
+from raftkv.server.runtime import EventLoopRuntime
+
+_POLL_S: Final = 0.1
+
+_Result = TypeVar("_Result")
+
+
+class LoopBridge:
+    """All methods are thread-safe. Nothing is called once the node has halted."""
+
+    def __init__(self, runtime: EventLoopRuntime) -> None:
+        self._runtime = runtime
+
+    def is_stopping(self) -> bool:
+        """Return whether the node has halted."""
+        return self._runtime.halted
+
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Have `call` made on the event loop, without waiting for it."""
+        self._runtime.call_from_thread(call)
+
+    def stop_node(self, error: RaftkvError) -> None:
+        """Have the node fail with `error`."""
+        self._runtime.call_from_thread(self._runtime.fail, error)
+
+    def on_loop(self, call: Callable[[], _Result]) -> _Result:
+        """Return the result of `call`, made on the event loop. Only a refusal is raised here; a failure of the store
+        stops the node, as in any other read."""
+        future: Future[_Result] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(call())
+            except (Refused, InvalidRequest) as error:
+                future.set_exception(error)
+
+        self.call_soon(run)
+        while not self.is_stopping():
+            with suppress(TimeoutError):
+                return future.result(_POLL_S)
+        raise Unavailable("the node is stopping")
