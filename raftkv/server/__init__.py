@@ -25,6 +25,7 @@ Ports:
 - `access`: connects the users to the client port and the data directory.
 - `peer_transport`: the connections to other nodes.
 - `group_links`: the connections to the other groups of a sharded cluster.
+- `other_foundings`: remembers the peers whose data comes from another founding.
 - `topology`: decides which nodes to connect to.
 - `http`: the admin port.
 - `tls`: the node's certificate and CA bundle.

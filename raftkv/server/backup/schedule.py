@@ -22,7 +22,8 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from raftkv.backup.child import ChildBackupSet, only_child_reaches
+from raftkv.backup.at_exit import only_child_reaches
+from raftkv.backup.child import ChildBackupSet
 from raftkv.backup.location import Location
 from raftkv.backup.manifest import Source
 from raftkv.backup.redaction import redacted_after_login
@@ -123,11 +124,11 @@ class BackupSchedule:
         self.last_success_ms = 0
         """When the newest backup that this node knows of was taken, in Unix milliseconds; 0 until it has led."""
         self.failures = 0
-        self._upkeep: Upkeep | None = None
+        self.upkeep: Upkeep | None = None
 
     def start(self, upkeep: Upkeep | None = None) -> None:
         """Start the thread, which also runs `upkeep`."""
-        self._upkeep = upkeep
+        self.upkeep = upkeep
         self._thread.start()
 
     def stop(self) -> None:
@@ -138,8 +139,8 @@ class BackupSchedule:
             self._thread.join(STOP_S)
         if (child := self._child) is not None:
             child.kill()
-        if self._upkeep is not None:
-            self._upkeep.close()
+        if self.upkeep is not None:
+            self.upkeep.close()
 
     def wake(self) -> None:
         """Look for work now, instead of at the next poll. Thread-safe."""
@@ -165,7 +166,7 @@ class BackupSchedule:
                         continue
                     if shards.splits and shards.slots != slots:
                         next_s, slots = 0.0, shards.slots
-                is_due, upkeep = time.monotonic() >= next_s, self._upkeep
+                is_due, upkeep = time.monotonic() >= next_s, self.upkeep
                 if (is_due or (upkeep is not None and upkeep.is_due())) and self._loop.on_loop(self._leads):
                     if upkeep is not None:
                         upkeep.maintain()
@@ -219,15 +220,16 @@ class BackupSchedule:
         identity, origin = self._identity, self._loop.on_loop(self._exports.origin)
         must_exist = self._settings.restore_if_empty
         destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin, must_exist)
-        if self.uses_child or (self._upkeep is not None and only_child_reaches(self._where)):
+        if self.uses_child or (self.upkeep is not None and only_child_reaches(self._where)):
             with closing(ChildBackupSet(destination, watchdog.note_progress)) as self._child:
                 for warning in self._child.warnings():
                     self._warn_unverified(warning)
                 yield self._child
-        elif self.connected is not None:
-            yield destination.at(self.connected)
         else:
-            yield destination.open(self._warn_unverified, watchdog.note_progress)
+            with destination.opened(
+                self._warn_unverified, watchdog.note_progress, self._loop.is_stopping, self.connected
+            ) as backups:
+                yield backups
 
     def _warn_unverified(self, reason: str) -> None:
         self._replica.events.warning("backup_host_unverified", reason=reason)
@@ -254,10 +256,10 @@ class BackupSchedule:
 
     def _begin_export(self, reader: Watchdog) -> tuple[Source, Callable[[], None]]:
         source = self._exports.begin(reader, lambda: self._stop.is_set() or reader.has_expired)
-        if self._upkeep is None:
+        if self.upkeep is None:
             return source, lambda: None
         source = replace(source, clock_ms=self._replica.machine.clock_ms)
-        return source, self._upkeep.backup_begun(source)
+        return source, self.upkeep.backup_begun(source)
 
     def _back_up(self, backups: BackupSet | ChildBackupSet, watchdog: Watchdog) -> Source:
         def after_page(rows: int, total: int) -> None:
@@ -300,7 +302,7 @@ class BackupSchedule:
     def prune_log(self) -> None:
         """Have the upkeep delete what it no longer needs. Call it in the schedule's thread."""
         try:
-            for name in () if self._upkeep is None else self._upkeep.prune():
+            for name in () if self.upkeep is None else self.upkeep.prune():
                 self._replica.events.info("backup_deleted", location=self._shown(name))
         except BackupError as error:
             self._replica.events.warning("backup_not_deleted", reason=str(error))

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.backup.child import only_child_reaches
+from raftkv.backup.at_exit import only_child_reaches
 from raftkv.backup.manifest import Source
 from raftkv.backup.retention import name_of
 from raftkv.continuous.header import Ancestor, Header, log_name

@@ -145,6 +145,8 @@ class StartupRestore:
         except BackupError as error:
             self._was_abandoned = True
             raise BackupError(f"the data directory is empty, and restore_if_empty cannot fill it: {error}") from error
+        finally:
+            restore.close()
         self._was_abandoned = self._stop.is_set()
         return contact
 
