@@ -1,4 +1,4 @@
-"""Support for commands that run for long: a progress bar, and cleaning up after SIGTERM."""
+"""Support for commands that run for long: a progress bar, and cleaning up after SIGTERM or SIGHUP."""
 
 from __future__ import annotations
 
@@ -24,9 +24,18 @@ def progress_bar(action: str) -> Iterator[Callable[[int, int], None]]:
 
 @contextmanager
 def interrupt_on_sigterm() -> Iterator[None]:
-    """Treat SIGTERM like Ctrl-C, so that partial results are deleted."""
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that partial results are deleted. Under nohup, SIGHUP stays ignored."""
+    previous = {signal.SIGTERM: signal.signal(signal.SIGTERM, signal.default_int_handler)}
+    if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+        previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, _interrupt_once)
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, previous)
+        for number, handler in previous.items():
+            signal.signal(number, handler)
+
+
+def _interrupt_once(number: int, frame: object) -> None:
+    """Both the shell and the kernel report a closed terminal, and the second signal must not interrupt the cleanup."""
+    signal.signal(number, lambda number, frame: None)
+    raise KeyboardInterrupt
