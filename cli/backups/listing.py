@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.backup.location import locate
+from raftkv.backup.location import Location, locate
 from raftkv.history.moments import localized, shown
 from raftkv_cli.backups.options import key_option, read_passphrase
 from raftkv_cli.config.file import config_option
 from raftkv_cli.output import json_option, print_json, print_line, print_table
+from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.reporter import TerminalReporter
 
 if TYPE_CHECKING:
@@ -30,14 +31,15 @@ def list_command(source: str, backup_key_file: Path | None, as_json: bool) -> No
     SRC is the location in backup_to, one backup, or a directory of backups. Each log is listed with its restorable
     periods, gaps and full backups. --at accepts the times and entries, and --log the names.
 
-    This needs no cluster and no passphrase, and changes nothing. It does not read the data; `raftkv backup verify` does.
+    This needs no cluster and no passphrase, and changes nothing. It does not check the data; `raftkv backup verify` does.
     """
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.admin.backups.listing import list_backups
+    from raftkv.continuous.catalog import has_logs
 
     reporter = TerminalReporter()
     location = locate(source, what="SRC", warn=reporter.warn)
-    with reporter.progress("listing") as progress:
+    with interrupt_on_sigterm(), reporter.progress("listing") as progress:
         listing = list_backups(location, read_passphrase(backup_key_file), progress)
     if as_json:
         print_json(listing)
@@ -46,7 +48,10 @@ def list_command(source: str, backup_key_file: Path | None, as_json: bool) -> No
         _print_log(log)
     if listing.other_backups:
         _print_others(listing.other_backups)
-    _print_restore(listing)
+    if listing.restore and not has_logs(location):
+        _print_scheduled(listing, location)
+    else:
+        _print_restore(listing)
     for warning in listing.warnings:
         reporter.warn(warning)
 
@@ -84,6 +89,14 @@ def _print_others(backups: list[FullBackup]) -> None:
         ("directory", "cluster", "group", "as of", "entry", "size"), rows, optional=("entry", "group", "cluster")
     )
     print_line("A restore takes such a backup only if SRC is its directory.")
+
+
+def _print_scheduled(listing: Listing, location: Location) -> None:
+    print_line("There is no continuous backup, so restore and verify need the directory of a full backup. The newest:")
+    backups = {log.name: log.backups for log in listing.logs}
+    for newest in listing.restore:
+        names = [backup.name for backup in backups[newest.log] if backup.index == newest.index]
+        print_line(f"  {location.child(names[-1]).as_argument()}")
 
 
 def _print_restore(listing: Listing) -> None:

@@ -49,8 +49,9 @@ def rollback(
     happened or not; `raftkv backup list` shows which.
     """
     # Imported here so that the other commands start without loading RocksDB.
-    from raftkv.admin.backups.export import is_destination, temporary_store
+    from raftkv.admin.backups.export import is_destination
     from raftkv.admin.backups.rollback import Rollback
+    from raftkv.backup.restore import SMALL_STORE, temporary_store
 
     reporter = TerminalReporter()
     location, passphrase = locate(source, what="SRC", warn=reporter.warn), read_passphrase(backup_key_file)
@@ -61,7 +62,7 @@ def rollback(
             "To go back to a single backup, use `raftkv backup restore`"
         )
     _check_owner(location)
-    with interrupt_on_sigterm(), temporary_store() as store:
+    with interrupt_on_sigterm(), temporary_store(SMALL_STORE) as store:
         with reporter.progress("reading") as progress:
             plan = Rollback(location, passphrase, store, at, log, reporter.warn, progress)
         _print_plan(plan, new_key_file or backup_key_file)
@@ -88,8 +89,6 @@ def _check_owner(location: Location) -> None:
 
 
 def _print_plan(plan: Rollback, key_file: Path | None) -> None:
-    from raftkv.continuous.catalog import described
-
     replay, superseded = plan.replay, plan.superseded()
     moment = f"{shown(replay.source.created_ms)} (entry {replay.plan.place})"
     print_line(f"The state of {moment} in {replay.log.name} becomes the newest.")
@@ -100,7 +99,7 @@ def _print_plan(plan: Rollback, key_file: Path | None) -> None:
     print_line("This sets aside:" if superseded else "No write is set aside.")
     for log in superseded:
         part = "the later writes in " if log is replay.log else ""
-        print_line(f"  {part}{log.name} ({localized(described(log))})")
+        print_line(f"  {part}{log.name} ({localized(replay.catalog.described(log))})")
     print_line("Nothing is deleted now, but the program goes on deleting old backups, as backup_keep says.")
     if plan.fences:
         print_line("A running instance will be fenced. Keep the program from starting again until this has ended.")

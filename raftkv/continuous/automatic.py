@@ -23,10 +23,12 @@ from raftkv.continuous.header import LOG_NAME, Header, log_name
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay, emptiness_of
 from raftkv.continuous.retention import prune_ancestors
+from raftkv.continuous.selection import select
 from raftkv.errors import BackupError
 from raftkv.kv.store import Rows
 
 _RUNBOOK: Final = 'follow "Restore" in docs/operations/backup.md'
+_SHARDED: Final = f"the backup is of a sharded cluster; {_RUNBOOK}"
 
 
 def find_newest(
@@ -39,7 +41,8 @@ def find_newest(
     """Return the newest state in `location`, or None if it holds no backup. Blocks, and raises `BackupError`."""
     location = existing(location) if earlier is None else earlier.location
     catalog = Catalog(location, passphrase, earlier=earlier)
-    if not catalog.unreadable and all(log.is_empty() and not log.ancestors for log in catalog.logs.values()):
+    is_unused = all(log.is_empty() and not (log.ancestors or log.archived) for log in catalog.logs.values())
+    if is_unused and not catalog.unreadable:
         if (other := _find_other_backup(location, 2, catalog.incomplete)) is not None:
             raise BackupError(
                 f"{other} is a backup, but not a complete scheduled one in backup_to itself; correct backup_to, restore "
@@ -50,7 +53,10 @@ def find_newest(
         for name in catalog.incomplete:
             warn(f"{location.child(name)} is incomplete, and there is no other backup. The node starts empty")
         return None
-    replay = Replay(catalog, catalog.choose()[0], None, warn)
+    selection = select(catalog, warn=warn)
+    if len(selection.logs) > 1:
+        raise BackupError(_SHARDED)
+    [replay] = selection.replays()
     if replay.source.cluster_name != cluster_name:
         raise BackupError(
             f"{location} holds the cluster {replay.source.cluster_name}, and this node belongs to {cluster_name}; "
@@ -74,7 +80,7 @@ def _find_other_backup(location: Location, depth: int, ignored: Collection[str] 
 def check_single_node(source: Source) -> None:
     """Raise `BackupError` if the cluster had other nodes, which may still be running."""
     if source.shards is not None:
-        raise BackupError(f"the backup is of a sharded cluster; {_RUNBOOK}")
+        raise BackupError(_SHARDED)
     if len(source.incarnations) > 1:
         raise BackupError(f"the backup is of a cluster of {len(source.incarnations)} members; {_RUNBOOK}")
 

@@ -49,6 +49,8 @@ def make_plan(log: Log, moment: Moment | None, warn: Callable[[str], None]) -> P
             return _plan_end(log, warn)
         return _plan_place(log, moment) if isinstance(moment, Place) else _plan_time(log, moment.ms, warn)
     except Break as error:
+        if log.archived:
+            raise BackupError(f"{error}. Some of its files are archived: {min(log.archived.values())}") from None
         raise BackupError(f"{error}. {_advice(log, error.index)}{unix_time_advice(moment)}") from None
 
 

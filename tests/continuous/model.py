@@ -14,8 +14,8 @@ from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.entries import Entries
 from raftkv.continuous.header import Header, log_name
 from raftkv.continuous.pieces import Point
-from raftkv.continuous.replay import Replay
 from raftkv.continuous.requests import Audit, FindFork, Open, Prune, Session
+from raftkv.continuous.selection import select
 from raftkv.history.spans import Record
 from raftkv.kv.restore import begin_restored_state
 from raftkv.raft.membership import encode_configuration
@@ -56,8 +56,7 @@ class Bucket:
     def replay(self, at=None, *, log=None, key=None, warnings=None):
         """Return the replay, and the store that it has filled."""
         catalog, store = Catalog(self.root, key), empty_store()
-        [chosen] = catalog.choose(log)
-        replay = Replay(catalog, chosen, at, ([] if warnings is None else warnings).append)
+        [replay] = select(catalog, at, log, ([] if warnings is None else warnings).append).replays()
         replay.load(store)
         return replay, store
 
@@ -160,6 +159,10 @@ class Cluster:
     def write(self, after_ms=1000):
         self.driver.now_ms = self.bucket.now_ms = self.bucket.now_ms + after_ms
         self.driver.write(f"SET time {self.bucket.now_ms}", "INCR writes")
+        self.record()
+
+    def record(self):
+        """Add the last entry to the history."""
         at = self.present
         self.records.append(Record(at.index, 1, EntryKind.BATCH, self.driver.log[-1][1], at.clock_ms, at.digest))
 

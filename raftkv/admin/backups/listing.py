@@ -1,6 +1,7 @@
 """What a location holds: its logs, its other backups, and the state that a restore would take.
 
-It lists each directory once, replays nothing, and needs no passphrase. The structs are the JSON of `raftkv backup list`.
+It lists each directory once, and needs no passphrase. It reads data only if `select` must, to choose among groups.
+The structs are the JSON of `raftkv backup list`.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftkv.admin.backups.periods import Period, gaps_between, restorable_periods
 from raftkv.backup.archive import Progress, find_manifest, no_progress
@@ -21,6 +23,7 @@ from raftkv.continuous.header import LOG_NAME
 from raftkv.continuous.log import Log
 from raftkv.continuous.pieces import OtherKey
 from raftkv.continuous.replay import Replay
+from raftkv.continuous.selection import select
 from raftkv.errors import BackupError
 
 _INCOMPLETE: Final = "is incomplete: it was interrupted, or still runs"
@@ -88,7 +91,7 @@ def list_backups(location: Location, passphrase: bytes | None, progress: Progres
         return Listing(str(location), other_backups=[_full_backup(".", manifest)])
     catalog = Catalog(location, passphrase)
     listing = Listing(str(location), _listed_logs(catalog, progress))
-    listing.warnings += catalog.unreadable.values()
+    listing.warnings += [error for name, error in catalog.unreadable.items() if name not in catalog.archived]
     listing.warnings += [f"{location.child(name)} {_INCOMPLETE}" for name in catalog.incomplete]
     known = {*catalog.logs, *catalog.manifests, *catalog.unreadable, *catalog.incomplete}
     for name in _subdirectories(location):
@@ -96,13 +99,26 @@ def list_backups(location: Location, passphrase: bytes | None, progress: Progres
             listing.other_backups += _search(location.child(name), name, listing.warnings.append)
     if listing.logs:
         try:
-            listing.restore = [_newest(catalog, log, listing) for log in catalog.choose()]
+            _add_restore(catalog, listing, has_key=passphrase is not None)
         except BackupError as error:
             listing.restore_error = str(error)
     elif not listing.other_backups:
-        raise BackupError("; ".join([f"there is no complete backup in {location}", *listing.warnings[:3]]))
+        reasons = [*listing.warnings, *(catalog.unreadable[name] for name in catalog.archived)]
+        raise BackupError("; ".join([f"there is no complete backup in {location}", *reasons[:3]]))
     listing.warnings = list(dict.fromkeys(listing.warnings))
     return listing
+
+
+def _add_restore(catalog: Catalog, listing: Listing, *, has_key: bool) -> None:
+    """Add what a restore takes, and mark the groups that it leaves out. Raises `BackupError` if it would fail."""
+    warn, ends = listing.warnings.append, catalog.ends()
+    is_locked = not has_key and any(catalog.manifests[name_of(base)].salt for log in ends for base in log.bases)
+    selection = select(catalog, warn=warn, reads_data=not is_locked)
+    left_out = {log.name for log in ends if log not in selection.logs}
+    if is_locked and (left_out or selection.kept_slots):
+        warn("without --key-file, only the full backups show which slots each group has")
+    listing.logs = [replace(log, state="abandoned") if log.name in left_out else log for log in listing.logs]
+    listing.restore = [_newest(catalog, log, listing) for log in selection.logs]
 
 
 def _full_backup(name: str, manifest: Manifest) -> FullBackup:

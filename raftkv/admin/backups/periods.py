@@ -6,6 +6,7 @@ They follow from the names of the pieces. Only the pieces at their ends are read
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -90,6 +91,7 @@ def _period_of(log: Log, chain: _Chain) -> Period | None:
     if not timed:
         return None
     starts = _marks_in(log, timed[0]) if chain.base is None else [_mark_of(chain.base)]
+    starts = starts or sorted(_mark_of(base) for piece in timed[1:] for base in _bases_in(log, piece))
     for piece in reversed(timed):
         if starts and (marks := _marks_in(log, piece)):
             start, end = starts[0], max(starts[0], marks[-1])
@@ -98,12 +100,12 @@ def _period_of(log: Log, chain: _Chain) -> Period | None:
 
 
 def _marks_in(log: Log, piece: Piece) -> list[Mark]:
-    """Return the states in `piece`, or none if it is damaged. Without its key, only the log's clock is known."""
+    """Return the states in `piece`, or none if it is unreadable. Without its key, only the log's clock is known."""
     try:
-        content = log.read(piece)
-    except DamagedPiece:
-        return []
+        with suppress(DamagedPiece), log.unless_archived(piece):
+            content = log.read(piece)
+            points = map(content.point, range(piece.after, piece.last + 1))
+            return [Mark(point.index, point.clock_ms + content.offset_ms) for point in points if point.clock_ms]
     except OtherKey:
         return [Mark(piece.last, piece.clock_ms)]
-    points = map(content.point, range(piece.after, piece.last + 1))
-    return [Mark(point.index, point.clock_ms + content.offset_ms) for point in points if point.clock_ms]
+    return []

@@ -51,9 +51,13 @@ KeyFilter = Callable[[bytes], bool]
 
 
 class Snapshot:
-    """Implements `Rows` on the temporary `file`. Only the first key of each block of rows is in memory."""
+    """Implements `Rows` on the temporary `file`. Only the first key of each block of rows is in memory.
 
-    def __init__(self, file: IO[bytes]) -> None:
+    If `slots` is given, only the keys in those count, whatever the state's own map says.
+    """
+
+    def __init__(self, file: IO[bytes], slots: range | None = None) -> None:
+        self.slots = slots
         self._file = file
         self._first_keys: list[bytes] = []
         self._offsets = [0]
@@ -122,6 +126,7 @@ def records_of(
     record has no content; `stream_parts` reads it.
     """
     shards = decode_state(snapshot.get(SHARDS_ROW))
+    slots = snapshot.slots or (None if shards is None else shards.slots)
     keys = keyspace_of(snapshot)
     for db in range(DATABASES) if only_db is None else [only_db]:
         keys.select(db)
@@ -130,7 +135,7 @@ def records_of(
             if 0 < expiry_ms < keys.clock_ms:
                 continue
             key, expires_at_ms = keys.space.key_of(name), expiry_ms and keys.to_wall_time(expiry_ms)
-            if shards is not None and (HOME_SLOT if db else routing_slot(key)) not in shards.slots:
+            if slots is not None and (HOME_SLOT if db else routing_slot(key)) not in slots:
                 continue
             if wanted is not None and not wanted(key):
                 continue
@@ -145,7 +150,7 @@ def records_of(
             for part in in_parts(record, _elements(keys, decode_collection(key, decode_value(row)))):
                 if part.elements:  # all fields of a hash may have expired
                     yield part
-    if only_db is None and (shards is None or HOME_SLOT in shards.slots):
+    if only_db is None and (slots is None or HOME_SLOT in slots):
         for key, metadata in registry.scan(keys, b"", b""):
             if not metadata.lease and (wanted is None or wanted(key)):
                 yield Record(key, registry.value_of(keys, key), type=REGISTRY)

@@ -1,0 +1,88 @@
+"""Selects the logs that hold a moment of a location. Every command and every start calls `select`, so all agree.
+
+1. `Catalog.choose` finds the newest log of each group, or reports a fork.
+2. `Groups` leaves out the groups that were not part of the cluster at that moment.
+3. `check_not_abandoned` refuses a moment that only an abandoned log holds.
+
+`Replay` then follows each log's line of descent back to the moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from raftkv.backup.location import no_warning
+from raftkv.backup.manifest import GroupMap, Source
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.groups import Groups, describe_undone, map_of, naming_group, undone_by, with_slots
+from raftkv.continuous.log import Log
+from raftkv.continuous.replay import Replay, absolute
+from raftkv.continuous.times import check_not_abandoned
+from raftkv.errors import BackupError
+from raftkv.history.protocol import Moment, Place, Time
+
+
+@dataclass(frozen=True)
+class Selection:
+    """What a restore of `moment` takes. `moment` is not an age.
+
+    Attributes:
+        logs: one for each group. A moment before a log began is in one of its ancestors.
+        kept_slots: by the name of a log that ends before a split, the slots that its group has kept.
+    """
+
+    catalog: Catalog
+    moment: Moment | None
+    logs: list[Log]
+    warn: Callable[[str], None]
+    kept_slots: dict[str, range] = field(default_factory=dict)
+
+    def replays(self) -> list[Replay]:
+        """Plan the replay of each log. Blocks, and raises `BackupError`."""
+        if len(self.logs) == 1:
+            return [Replay(self.catalog, self.logs[0], self.moment, self.warn)]
+        replays = []
+        for log in self.logs:
+            with naming_group(log):
+                replays.append(Replay(self.catalog, log, self.moment, self.warn))
+        return replays
+
+    def maps(self, sources: Sequence[Source]) -> list[GroupMap]:
+        """Return the slots that each group contributes. `sources` describes a state of each of `logs`."""
+        pairs = zip(self.logs, map(map_of, sources), strict=True)
+        return [
+            with_slots(one, self.kept_slots[log.name]) if log.name in self.kept_slots else one for log, one in pairs
+        ]
+
+
+def select(
+    catalog: Catalog,
+    at: Moment | None = None,
+    name: str | None = None,
+    warn: Callable[[str], None] = no_warning,
+    *,
+    reads_data: bool = True,
+) -> Selection:
+    """Return the logs of the moment `at`, or of the newest state. Blocks, and raises `BackupError`.
+
+    Args:
+        name: take only this log.
+        reads_data: False if the passphrase is missing. The groups are then those of the last full backups.
+    """
+    moment = absolute(at) if isinstance(at, Time) else at
+    logs, kept_slots = catalog.choose(name), dict[str, range]()
+    if len(logs) > 1:
+        groups = Groups(catalog, logs, moment if isinstance(moment, Time) else None, warn)
+        logs, kept_slots = groups.select(reads_data=reads_data)
+    if len(logs) > 1 and isinstance(moment, Place):
+        raise BackupError("a position belongs to one group; give a time in --at, or choose the group with --log")
+    if moment is not None:
+        for log in logs:
+            check_not_abandoned(catalog, log, moment, warn)
+    elif name is not None and (holder := undone_by(logs[0], catalog.ends())):
+        warn(f"{describe_undone(logs[0], holder)}. Do not resume the two together")
+    if moment is None and (archived := sorted(one.name for one in catalog.logs.values() if one.archived)):
+        more = f" and {len(archived) - 3:,} more" if len(archived) > 3 else ""
+        warn(f"skipped the archived files of {', '.join(archived[:3])}{more}")
+    return Selection(catalog, moment, logs, warn, kept_slots)
