@@ -470,7 +470,7 @@ class Engine:
         if self._closing.is_set():  # sleep, so that a program that ticks in a loop does not spin
             time.sleep(min(max(wait_s, 0.0), _PAUSE_SECONDS))
             return
-        if not self.bound.wait(wait_s):
+        if not (self.bound.is_set() or self.bound.wait(wait_s)):
             return
         # A lagging node may hold a snapshot from before a change of password, which its cluster will replace.
         may_lag = not self._node_caught_up
@@ -519,7 +519,8 @@ class Engine:
                 self.later(self.conf.onStateChanged, before, self._role)
         for callback in tuple(self.on_tick):
             self.later(callback)
-        self.later(_nothing)  # flush the deferred callbacks
+        if self._deferred:
+            self.later(_nothing)  # flush the deferred callbacks
 
     def _keep_ticking(self) -> None:
         while not self._closing.is_set():
