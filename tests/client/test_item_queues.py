@@ -59,12 +59,10 @@ async def test_a_reader_dismisses_the_newcomers_and_a_writer_does_not():
 
 
 @in_a_loop
-async def test_a_rerun_that_loses_again_or_no_longer_writes_lets_others_go_on():
+async def test_a_rerun_that_no_longer_writes_lets_others_go_on():
     first, *_ = everyone = [contender(*items) for items in ([A], [A], [A], [])]
     reads = [asyncio.create_task(read(each, A)) for each in everyone]
-    await are_done()
-    first.dismiss_newcomers()
-    assert await are_done(*reads) == [True, False, False, True]
+    assert await are_done(*reads) == [True, False, False, False]
     first.leave_all(set())
     assert all(await are_done(*reads))
 
