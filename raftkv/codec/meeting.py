@@ -182,9 +182,10 @@ def explain(own: Side, peer: Side, remedy: Remedy, directory: object = None) -> 
             return f"{_difference(own, peer)}: {held}. Start both with the same --cluster-name and --cluster"
         case Remedy.JOIN_EMPTY_NODE:
             empty, holder = (own, peer) if own.is_empty else (peer, own)
+            held = f"{holding(holder.node, None)}, and {holding(empty.node, 0)}"
             return (
                 f"{empty.node} {NEEDS_JOIN} than that of {holder.node}: {held}. To add it to the "
-                f"cluster of {holder.node}, restart {empty.node} with --join {holder.peer_address}"
+                f"cluster of {holder.node}, restart {empty.node} with --join {holder.peer_address} in place of --cluster"
             )
         case Remedy.CHOOSE_CLUSTER:
             mount = "If a node runs on the wrong data directory, restart it with the right one"

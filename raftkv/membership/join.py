@@ -131,6 +131,8 @@ class JoinProtocol:
         """The membership that the listener was last given."""
         self.holders: dict[NodeId, Holder] = {}
         """The peers whose data shows that a cluster exists."""
+        self.knows_leader: dict[NodeId, bool] = {}
+        """Whether each connected peer knew a leader when it last answered an announcement."""
         self._awaited_replacement = replica.raft.membership.lists_only_predecessors(replica.node, member.incarnation)
         """Whether this node has run under the name of a member with another data directory."""
         self._successors: dict[NodeId, Incarnation] = {}
@@ -252,6 +254,7 @@ class JoinProtocol:
 
     def on_response(self, sender: NodeId, response: AnnounceResponse) -> None:
         """Handle the response to this node's announcement. Raises `InvalidSettings` if it can never join."""
+        self.knows_leader[sender] = response.verdict is not Verdict.ASK_LEADER or response.leader is not None
         match response.verdict:
             case Verdict.ASK_LEADER:
                 if response.leader is not None and response.leader != self._replica.node:
@@ -282,6 +285,7 @@ class JoinProtocol:
 
     def peer_lost(self, node: NodeId, now_ms: int) -> None:
         """Handle the loss of the connection to `node`. Only an empty node needs to remember that it had data."""
+        self.knows_leader.pop(node, None)
         if self._replica.raft.committed:
             self.holders.pop(node, None)
         elif (holder := self.holders.get(node)) is not None:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.codec.handshake import Hello
-from raftkv.codec.meeting import OTHER_FOUNDING, Action, Stance, explain, meet
+from raftkv.codec.meeting import OTHER_FOUNDING, Action, Remedy, Stance, explain, meet
 from raftkv.errors import InvalidSettings
 from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
@@ -132,18 +132,22 @@ class Topology:
                 self._events.error("peer_address_unusable", peer=node, reason=str(error))
             return None
 
-    def _stance_towards(self, caller: Hello) -> Stance:
-        if self._founder.always_alone:
-            return Stance.ALONE
-        settings, identity = self._settings, self._identity
-        # The settings must list the caller, because an unrelated cluster may still dial a former member's address.
-        is_listed = caller.cluster_name == identity.cluster_name and caller.node in (settings.cluster or ())
-        return Stance.SEEKING if settings.joins_caller and not identity.joins and is_listed else Stance.MEMBER
-
     def _dialed_by_other_cluster(self, caller: Hello) -> str:
         """Act on a caller that has proved the secret. Return the reason for refusing the connection."""
+        if self._founder.always_alone:
+            return self._meet(caller, Stance.ALONE)
+        if self._settings.joins_caller and not self._identity.joins:
+            return self._join_caller(caller)
+        return self._meet(caller, Stance.MEMBER)
+
+    def _join_caller(self, caller: Hello) -> str:
+        """Join only a caller that the settings list, because an unrelated cluster may dial a former member's address."""
+        is_listed = caller.cluster_name == self._identity.cluster_name and caller.node in (self._settings.cluster or ())
+        return self._meet(caller, Stance.SEEKING if is_listed else Stance.MEMBER)
+
+    def _meet(self, caller: Hello, stance: Stance) -> str:
         own = self._network.side()
-        action, remedy = meet(own, caller.side, self._stance_towards(caller))
+        action, remedy = meet(own, caller.side, stance)
         if action is Action.JOIN:
             self._join_through(caller, f"{caller.node} counts {own.node} as a member; joining its cluster")
             return f"node {own.node} is still starting"
@@ -152,6 +156,8 @@ class Topology:
             self._refuse(self._founder.contested(reason))
         elif OTHER_FOUNDING in reason:
             self._network.other_foundings.note(caller.node, reason)
+        elif remedy is Remedy.JOIN_EMPTY_NODE and self._settings.joins_caller:
+            reason += "; a SyncObj joins once it lists a member, and that member has called addNodeToCluster for it"
         return reason
 
     def _join_epoch(self, member: Hello) -> None:

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from raftkv.codec.peer_messages import Announce, Health
-from raftkv.membership.join import JoinProtocol, MemberInfo, is_committed_member
+from raftkv.membership.join import EPHEMERAL_GONE_MS, JoinProtocol, MemberInfo, is_committed_member
 from raftkv.raft.changes import Change
+from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import Member
 from raftkv.recovery.startup import first_configuration
 from raftkv.storage.identity import Identity
@@ -52,6 +53,10 @@ class Town:
             members_changed=lambda view: None, seek=lambda node, address: None, dismissed=self.dismissed.append
         )
         return JoinProtocol(replica, place, send, neighbours)
+
+    def restart(self, name: str) -> None:
+        """The node forgets everything but its log."""
+        self.admissions[name] = self._admission(name, self.admissions[name]._member)
 
     def change(self, change: Change) -> None:
         """The leader changes the members."""
@@ -186,3 +191,52 @@ def test_a_cluster_that_has_lost_everything_is_none() -> None:
     for committed, exists in ((5, True), (0, False)):
         admission.on_health("n1", Health((), 0, 0, None, "", committed=committed))
         assert raft.cluster_exists is exists
+
+
+@pytest.mark.parametrize(
+    ("restarted", "has_log"), [((), True), (("n1",), False), (("n4",), False), (("n1", "n4"), True)]
+)
+def test_a_wiped_node_whose_name_is_removed_stays_out_until_it_is_added(restarted, has_log) -> None:
+    town = Town()
+    town.change(Change(joining=(Member("n4", 333, "n4:1"),)))
+    reached = ["n1", "n2", "n3", *["n4"] * has_log]
+    town.network.stabilize(reached)
+    town.network["n1"].raft.step(AppendResponse("n4", "n1", town.network["n1"].raft.term, 444, 0))
+    town.talk(1)
+    town.change(Change(removed=("n4",)))
+    town.network.stabilize(reached)
+    for name in restarted:
+        town.restart(name)
+    town.talk(2)
+    assert town.network["n1"].raft.view.member("n4") is None
+    assert len(town.dismissed) == 1
+    town.change(Change(joining=(Member("n4", 0, "n4:1"),)))
+    town.restart("n4")
+    town.go_on()
+    assert "n4" in town.roles[0]
+
+
+def test_an_empty_node_joins_under_a_name_that_was_removed_before_it_started() -> None:
+    town = Town()
+    for change in Change(joining=(Member("n4", 333, "n4:1"),)), Change(removed=("n4",)):
+        town.change(change)
+        town.network.stabilize(["n1", "n2", "n3"])
+    town.go_on()
+    assert "n4" in town.roles[0]
+
+
+@pytest.mark.parametrize("holder", ["disk", "ephemeral", "older ephemeral", "reconnected"])
+def test_only_an_ephemeral_node_that_has_ended_stops_blocking_a_founding(holder: str) -> None:
+    town = Town()
+    raft, admission = town.network["n4"].raft, town.admissions["n4"]
+    health = Health((), 0, 0, None, "", last=5, committed=5, ephemeral=holder in ("ephemeral", "reconnected"))
+    admission.on_health("n9", health)
+    if holder == "older ephemeral":
+        admission.on_announce("n9", Announce(9, "n9:1", succeeds=True))
+    admission.peer_lost("n9", 0)
+    admission.tick(EPHEMERAL_GONE_MS - 1)
+    assert raft.cluster_exists
+    if holder == "reconnected":
+        admission.on_health("n9", health)
+    admission.tick(EPHEMERAL_GONE_MS)
+    assert raft.cluster_exists is (holder in ("disk", "reconnected"))

@@ -3,10 +3,13 @@
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.client.founding import KnownFounding
+from raftkv.codec import handshake, meeting
 from raftkv.codec.handshake import Handshake
 from raftkv.codec.origin import Origin
+from raftkv.membership import join
 from raftkv.recovery import log_repair
 from raftkv.replica.origin import SnapshotGuard
 from raftkv.server.peer_transport import PeerNetwork
@@ -14,10 +17,12 @@ from raftkv.server.startup import data_directory, first_start, founding
 from raftkv.server.startup.founding import FounderGuard
 from tests.backup import test_retention
 from tests.client import test_protocol
+from tests.codec import test_meeting
+from tests.membership import test_join_cluster
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects import sites, test_founding, test_refounding
+from tests.objects import sites, test_founding, test_meetings, test_refounding
 from tests.recovery import test_log_repair
 from tests.replica import test_origin
 from tests.server import test_first_start
@@ -25,7 +30,7 @@ from tests.sim.sweeps import test_bare_majority
 
 
 def _on_site(test, *arguments, match="", patches=False):
-    """Return a detector that runs `test` with real nodes in this process, because the simulator has no handshake."""
+    """Return a detector that runs `test` with real nodes in this process, because the simulator has no founders."""
 
     def check(root):
         with sites.site_at(root) as site, pytest.MonkeyPatch.context() as patch:
@@ -167,3 +172,46 @@ def a_dial_during_the_import_is_ignored(patch):
     """A founder skips its wait although a connection has arrived."""
     listen = first_start._listen
     patch.setattr(first_start, "_listen", lambda load, settings: first_start._as_undialed(listen(load, settings)))
+
+
+_TABLE = Checks((test_meeting.test_every_meeting_follows_exactly_one_row_of_the_table,))
+_NEWCOMER = test_meetings.test_an_empty_newcomer_does_not_stop_a_lone_node_and_joins_as_advised
+
+
+@plant("stray-node", by=_on_site(_NEWCOMER, match="only copy"), also={"in the table": _TABLE})
+def an_empty_caller_counts_as_a_cluster(patch):
+    """A node takes every peer for one that has data."""
+    patch.setattr(meeting.Side, "is_empty", property(lambda side: False))
+
+
+@plant("stray-node", by=_TABLE)
+def an_empty_node_of_a_later_epoch_stops_a_survivor(patch):
+    """A node stops for a later epoch whose data may be lost."""
+    decide = meeting._meet_later_epoch
+    patch.setattr(meeting, "_meet_later_epoch", lambda own, peer: decide(own, replace(peer, entries=None)))
+
+
+_OLDER_FOUNDER = test_meeting.test_an_empty_node_proves_nothing_to_a_running_founder_of_an_older_release
+
+
+@plant("stray-node", by=Checks((partial(_OLDER_FOUNDER, 0, 5, False),)))
+def an_empty_node_stops_an_older_founder(patch):
+    """An empty node proves the secret to a founder that stops for every caller."""
+    patch.setattr(handshake, "_is_older_founder", lambda answer: False)
+
+
+@plant("foundings-stay-apart", by=_TABLE)
+def a_node_with_data_joins_its_caller(patch):
+    """A node decides as if it were empty."""
+    decide = meeting.meet
+    patch.setattr(meeting, "meet", lambda own, peer, stance: decide(replace(own, entries=0), peer, stance))
+
+
+_ENDED = test_join_cluster.test_only_an_ephemeral_node_that_has_ended_stops_blocking_a_founding
+
+
+@plant("no-second-cluster", by=Checks((partial(_ENDED, "disk"),)))
+def a_stopped_standbys_disk_is_forgotten(patch):
+    """Wiped voters found a cluster once the standby with the only copy has stopped."""
+    holder = join.Holder
+    patch.setattr(join, "Holder", lambda entries, ephemeral: holder(entries, True))

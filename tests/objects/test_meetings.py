@@ -1,0 +1,133 @@
+"""Real nodes that meet in the wrong order, or without their data, keep the data and say what to do."""
+
+import shutil
+
+import msgspec
+import pytest
+from structlog.testing import capture_logs
+
+from raftkv.admin.diagnosis.checks import CHECKS
+from raftkv.admin.diagnosis.survey import Survey, missing_quorum
+from raftkv.codec.status import ClusterStatus
+from raftkv.errors import InvalidSettings
+from raftkv.membership.join import JoinProtocol
+from raftkv.server.startup import founding
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.founder_record import load_founder_record
+from tests.objects.sites import eventually, serves, site_at
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def site(tmp_path, own_logging):
+    with site_at(tmp_path) as made:
+        yield made
+
+
+def status(node):
+    return msgspec.json.decode(node.client.execute("RAFTKV.STATUS"), type=ClusterStatus)
+
+
+def doctor(node):
+    seen = status(node)
+    survey = Survey(seen, missing_quorum(seen), {seen.report.name: seen.report})
+    return "\n".join(f"{one.problem}: {one.next_step}" for one in CHECKS["quorum"](survey))
+
+
+def start_pair(site):
+    cluster = {name: site.peers[name] for name in ("n1", "n2")}
+    return [site.node(name, cluster=cluster).start(serving=False) for name in cluster]
+
+
+def wipe(site, *nodes):
+    for node in nodes:
+        node.close()
+        shutil.rmtree(site.root / node.name)
+
+
+def test_an_empty_newcomer_does_not_stop_a_lone_node_and_joins_as_advised(site):
+    lone = site.node().start()
+    lone.client.set("key", "value")
+    newcomer = site.node("n2", cluster=site.peers).start(serving=False)
+    eventually(lambda: lone._run._stopped or f"restart n2 with --join {site.peers['n1']}" in status(newcomer).waiting)
+    assert serves(lone), "an empty node has stopped the only copy"
+    lone.close()
+    assert serves(site.node(restored=True, listens=True).start())
+    newcomer.close()
+    assert site.node("n2", join=site.peers["n1"]).start().client.get("key") == b"value"
+
+
+def test_an_empty_founder_forms_a_cluster_with_a_newcomer_unless_its_cluster_must_exist(site, monkeypatch):
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 1.0)
+    newcomer = site.node("n2", cluster={name: site.peers[name] for name in ("n1", "n2")}).start(serving=False)
+    with pytest.raises(InvalidSettings):
+        site.node(listens=True, initial_cluster_state="existing").start()
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 3.0)
+    site.node(listens=True).start().client.set("key", "value")
+    assert newcomer.client.get("key") == b"value"
+
+
+def test_both_sides_of_a_second_cluster_report_what_each_holds(site):
+    founder = site.node().start()
+    survivor = site.node("n3", join=site.peers["n1"], standby=True).start()
+    survivor.close()
+    wipe(site, founder)
+    founder = site.node().start()
+    site.node("n2", join=site.peers["n1"], standby=True).start()
+    with capture_logs() as logs:
+        survivor.start(serving=False)
+        eventually(
+            lambda: all("n1 holds" in doctor(node) and "n3 holds" in doctor(node) for node in (founder, survivor))
+        )
+    assert "network" not in doctor(survivor)
+    assert "n1" in [event["peer"] for event in logs if event["event"] == "other_founding"]
+
+
+def test_both_nodes_of_a_pair_report_the_wiped_one(site):
+    with capture_logs() as logs:
+        one, two = start_pair(site)
+        eventually(lambda: serves(one))
+        wipe(site, two)
+        eventually(lambda: status(one).leader is None)
+        two.start(serving=False)
+        eventually(lambda: {event["node"] for event in logs if "raftkv recover" in event.get("reason", "")} >= {"n2"})
+        for node in one, two:
+            assert status(node).counting_voters == ["n1"], "a wiped voter counts"
+            assert "n1 holds" in status(node).waiting
+        eventually(lambda: any(event["node"] == "n1" for event in logs if "raftkv recover" in event.get("reason", "")))
+
+
+@pytest.mark.parametrize("ephemeral", [False, True])
+def test_wiped_voters_name_the_standby_that_has_the_data(site, ephemeral):
+    voters = start_pair(site)
+    directory = None if ephemeral else site.root / "n3"
+    standby = site.node("n3", data_dir=directory, join=site.peers["n1"], standby=True).start()
+    wipe(site, *voters)
+    for voter in voters:
+        voter.start(serving=False)
+        eventually(lambda voter=voter: "n3 holds" in status(voter).waiting)
+    eventually(
+        lambda: all([one.role for one in status(node).nodes[:2]] == ["not_admitted"] * 2 for node in (*voters, standby))
+    )
+    assert "network" not in doctor(standby)
+    assert ("only in memory" in doctor(voters[0])) is ephemeral
+    standby.close()
+    eventually(lambda: serves(voters[0]) if ephemeral else "has disconnected" in status(voters[0]).waiting)
+
+
+def test_a_node_that_waits_to_be_admitted_advises_no_recovery(site, monkeypatch):
+    site.node().start()
+    monkeypatch.setattr(JoinProtocol, "on_announce", lambda protocol, sender, announce: None)
+    joining = site.node("n2", join=site.peers["n1"]).start(serving=False)
+    eventually(lambda: status(joining).node("n1").role == "leader")
+    assert status(joining).waiting == ""
+
+
+def test_a_founder_remembers_a_limited_number_of_members(site, monkeypatch):
+    """It then knows no history at all, so that it refuses no settings for naming a member that it has forgotten."""
+    monkeypatch.setattr(founding, "MAX_REMEMBERED_MEMBERS", 1)
+    with site.node():
+        site.node("n2", join=site.peers["n1"], standby=True).start()
+    assert load_founder_record(OsDisk(site.root / "n1")) is None
+    assert serves(site.node(cluster=site.peers).start())
