@@ -185,7 +185,7 @@ class Step(Struct, frozen=True):
     """An action that the autopilot plans.
 
     Attributes:
-        action: "remove" to remove `node`, or "lead" to transfer leadership to it.
+        action: "remove" to remove `node`, "demote" to make it a learner, or "lead" to transfer leadership to it.
         in_ms: The time until the action if nothing changes. None while it is blocked, and `reason` then says why.
     """
 

@@ -3,9 +3,13 @@
 `AutopilotPolicy` decides, and `Autopilot` acts through the replica as an operator would. The rules:
 
 - It takes one step at a time, and none during a membership change.
-- A member is removed if this leader has not heard from it for the whole grace period. A new leader starts counting from
-  zero. The number of voters never falls below the minimum. A removal never reduces the number of live voters that may
-  fail, because a smaller set has no larger majority.
+- A member is removed if no node has heard from it for the whole grace period (`attendance`), and this leader has missed
+  it for long enough to have asked the others. A removal never takes the number of voters below the minimum. Nor does it
+  reduce the number of live voters that may fail, because a smaller set has no larger majority.
+- A reader's grace period is short, because it joins again if it was only cut off. Releases before 0.10.0 would dismiss
+  it instead, so it has the usual one while they may lead.
+- A missing ephemeral voter that joined becomes a learner, and is promoted again if it returns. No other such node is
+  promoted before that, so dead ones cannot pile up. At the minimum of voters, it keeps its vote until one waits for it.
 - Leadership moves only to a voter that has been healthy for `move_after_ms`: it responds, has a state and nearly the
   whole log, accepts writes, and has no slow disk. It moves if that voter has a higher priority, or if the leader's disk
   has been much slower than the fastest one for the same time. The threshold for a successor is stricter than the one
@@ -23,17 +27,21 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from raftkv.codec.attendance import MemberKind
 from raftkv.codec.peer_messages import Health
 from raftkv.codec.status import Done, Step
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.events import event_logger
+from raftkv.membership.attendance import MISSING_MS, Attendance
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
-from raftkv.raft.types import NodeId, Term
+from raftkv.raft.types import Member, NodeId, Term
 from raftkv.replica.replica import Replica
 
 REMOVE: Final = "remove"
+DEMOTE: Final = "demote"
 LEAD: Final = "lead"
 
 SLOW_US: Final = 10_000
@@ -44,12 +52,10 @@ SLOW_SUCCESSOR_FACTOR: Final = 2
 """A successor's disk must take less than this many times as long as the fastest one."""
 MAX_LAG: Final = 1_000
 """A node that lags by at most this many entries counts as caught up, since its report is up to a heartbeat old."""
-MISSING_MS: Final = 3_000
-"""A member that is silent for this long counts as missing. A healthy member responds much more often."""
 EVALUATE_MS: Final = 500
-"""Interval between evaluations while all members respond. The conditions of interest last for seconds."""
+"""Interval between evaluations while all connected members respond. The conditions of interest last for seconds."""
 RETRY_MS: Final = 5_000
-"""The minimum time between two steps."""
+"""The minimum time between two steps, except after one for a temporary member."""
 TRANSFER_HISTORY_MS: Final = 3_600_000
 
 
@@ -60,11 +66,18 @@ class AutopilotSettings(Struct, frozen=True, kw_only=True):
         remove_after_ms: how long a member must be silent before it is removed.
         min_voters: no voter is removed if there are this many or fewer.
         move_after_ms: how long a reason to transfer leadership must persist, and the minimum length of a leadership.
+        remove_reader_after_ms: like `remove_after_ms`, for a reader.
     """
 
     remove_after_ms: int = 86_400_000
     min_voters: int = 3
     move_after_ms: int = 30_000
+    remove_reader_after_ms: int = 20_000
+
+    @property
+    def store_silence_ms(self) -> int:
+        """How much counted silence a crash of all nodes may lose."""
+        return min(self.remove_after_ms // 20, 60_000)
 
 
 class MemberState(Struct, frozen=True):
@@ -76,6 +89,10 @@ class MemberState(Struct, frozen=True):
         fit: it is a voter that could lead at once.
         fsync_us: the typical duration of its WAL writes, or 0 if unknown.
         priority: its leader priority.
+        silent_ms: for how long no node has heard it. None leaves only this leader's own count.
+        kind: how it was started.
+        awaits_vote: it is a learner that has caught up.
+        is_outdated: it runs a release before 0.10.0.
     """
 
     votes: bool
@@ -83,6 +100,10 @@ class MemberState(Struct, frozen=True):
     fit: bool = False
     fsync_us: int = 0
     priority: int = 0
+    silent_ms: int | None = None
+    kind: MemberKind = MemberKind.UNKNOWN
+    awaits_vote: bool = False
+    is_outdated: bool = False
 
 
 class AutopilotPolicy:
@@ -141,17 +162,26 @@ class AutopilotPolicy:
         self._moves_ms.append(now_ms)
 
     def _removals(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> Iterator[Step]:
-        """Yield a removal for each missing member, the longest silent first."""
+        """Yield a removal or demotion for each missing member, the longest silent first."""
         voters = sum(state.votes for state in members.values())
+        waiting = any(state.awaits_vote and state.kind.is_temporary for state in members.values())
+        readers_return = not any(state.votes and state.is_outdated for state in members.values())
+        settings = self._settings
         for node, heard_ms in sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0])):
-            silent_ms = now_ms - heard_ms
-            if silent_ms < MISSING_MS:
+            state, missed_ms = members[node], now_ms - heard_ms
+            if missed_ms < MISSING_MS:
                 continue
+            silent_ms = missed_ms if state.silent_ms is None else state.silent_ms
             reason = f"it has been silent for {silent_ms // 1000} s"
-            if members[node].votes and voters <= self._settings.min_voters:
-                yield Step(REMOVE, node, f"{reason}, but at least {self._settings.min_voters} voters must remain", None)
+            if state.votes and state.kind.is_temporary and voters + waiting > settings.min_voters:
+                yield Step(DEMOTE, node, f"it is ephemeral, and has not answered for {missed_ms // 1000} s", 0)
+            elif state.votes and voters <= settings.min_voters:
+                yield Step(REMOVE, node, f"{reason}, but at least {settings.min_voters} voters must remain", None)
             else:
-                yield Step(REMOVE, node, reason, max(0, self._settings.remove_after_ms - silent_ms))
+                grace_ms = settings.remove_after_ms
+                if state.kind is MemberKind.READER and readers_return:
+                    grace_ms = min(grace_ms, settings.remove_reader_after_ms)
+                yield Step(REMOVE, node, reason, max(0, grace_ms - silent_ms))
 
     def _moves(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> list[Step]:
         """Return at most one transfer: the earliest that is due, and among those the one with the highest priority."""
@@ -185,6 +215,7 @@ class Autopilot:
         settings: the thresholds.
         health: returns the current health report of any member, or None if there is none.
         wall_ms: the wall clock, used only to report when a step was taken.
+        attendance: counts the members' silence.
     """
 
     def __init__(
@@ -193,7 +224,10 @@ class Autopilot:
         settings: AutopilotSettings,
         health: Callable[[NodeId], Health | None],
         wall_ms: Callable[[], int],
+        attendance: Attendance,
     ) -> None:
+        self._attendance = attendance
+        self._min_voters = settings.min_voters
         self._replica = replica
         self._policy = AutopilotPolicy(replica.node, settings)
         self._health = health
@@ -213,8 +247,10 @@ class Autopilot:
             return
         if now_ms < self._evaluate_at_ms:
             return
-        members = self._members()
-        if all(member.heard for member in members.values()):
+        members, attendance = self._members(), self._attendance
+        attendance.lead(now_ms, [node for node, member in members.items() if member.heard])
+        members = {node: replace(member, silent_ms=attendance.silent_ms(node)) for node, member in members.items()}
+        if all(member.heard or not attendance.is_connected(node) for node, member in members.items()):
             # Otherwise evaluate again at the next tick. The core clears its activity flags at each quorum check, which
             # could fall just before every evaluation.
             self._evaluate_at_ms = now_ms + EVALUATE_MS
@@ -227,30 +263,53 @@ class Autopilot:
             self._next_step_ms = now_ms + RETRY_MS
             self.execute(due, now_ms)
 
+    def delays_promotion(self, node: NodeId, now_ms: int) -> bool:
+        """Return whether the learner `node` must wait until a missing voter has been demoted, or has returned."""
+        attendance, configuration = self._attendance, self._replica.raft.configuration
+        if configuration.autopilot_paused or len(configuration.voters) < self._min_voters:
+            return False
+        return attendance.kind(node).is_temporary and any(
+            attendance.kind(voter).is_temporary and not attendance.is_present(voter, now_ms)
+            for voter in configuration.voters
+        )
+
     def _members(self) -> dict[NodeId, MemberState]:
         raft = self._replica.raft
-        progress, voters = raft.progress(), raft.configuration.voters
+        progress, voters, standbys = raft.progress(), raft.configuration.voters, raft.configuration.standbys
         members = {}
         for node in raft.view.nodes:
-            peer, health = progress.get(node), self._health(node)
+            peer, health, kind = progress.get(node), self._health(node), self._attendance.kind(node)
             heard = node == raft.node or (peer is not None and peer.recently_active)
             if health is None:
-                members[node] = MemberState(node in voters, heard)
+                members[node] = MemberState(node in voters, heard, kind=kind)
                 continue
             current = (
                 health.quarantined is None and not health.refusing_writes and health.applied + MAX_LAG >= raft.committed
             )
             counts = node == raft.node or (peer is not None and peer.counts and peer.match + MAX_LAG >= raft.committed)
-            fit = node in voters and current and counts
-            members[node] = MemberState(node in voters, heard, fit, health.fsync_us, health.leader_priority)
+            members[node] = MemberState(
+                node in voters,
+                heard,
+                node in voters and current and counts,
+                health.fsync_us,
+                health.leader_priority,
+                kind=kind,
+                awaits_vote=counts and not (node in voters or node in standbys or health.stopping),
+                is_outdated=health.kind is MemberKind.UNKNOWN,
+            )
         return members
 
     def execute(self, step: Step, now_ms: int) -> None:
         """Take `step`. A refusal by the core is logged, and the step is retried later."""
+        kind = self._attendance.kind(step.node)
         try:
-            if step.action == REMOVE:
+            if step.action == DEMOTE:
+                self._replica.propose_change(Change(learners=(Member(step.node),)))
+                self._events.warning("autopilot_demotes", member=step.node, reason=step.reason)
+            elif step.action == REMOVE:
                 self._replica.propose_change(Change(removed=(step.node,)))
-                self._events.warning("autopilot_removes", member=step.node, reason=step.reason)
+                if kind is not MemberKind.READER:  # those come and go
+                    self._events.warning("autopilot_removes", member=step.node, reason=step.reason)
             else:
                 self._policy.moved(now_ms)
                 self._replica.transfer_leadership(step.node)
@@ -259,3 +318,5 @@ class Autopilot:
             self._events.info("autopilot_waits", action=step.action, member=step.node, reason=str(error))
             return
         self.last = Done(step.action, step.node, step.reason, self._wall_ms())
+        if step.action != LEAD and kind.is_temporary:
+            self._next_step_ms = self._evaluate_at_ms = now_ms

@@ -60,6 +60,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
         standby: it joins without a vote.
         ephemeral: its data ends with its process, as did that of earlier nodes of its name.
         embedded: it runs inside a program.
+        reader: it is a standby only while it is in contact, and joins again after its removal.
     """
 
     incarnation: Incarnation
@@ -68,6 +69,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
     standby: bool = False
     ephemeral: bool = False
     embedded: bool = False
+    reader: bool = False
 
 
 class Holder(Struct):
@@ -235,12 +237,13 @@ class JoinProtocol:
         return Announce(
             member.incarnation,
             member.peer_address,
-            joins,
-            standby,
+            joins or member.reader,
+            standby or member.reader,
             was_member,
             member.ephemeral,
             version,
             member.embedded,
+            member.reader,
         )
 
     @property
@@ -318,7 +321,7 @@ class JoinProtocol:
         was_member = announce.member or named or self._successors.get(node) == announce.incarnation
         # A joining node that claims past membership may mean the entry that was added before it had an incarnation.
         was_replaced = is_other and (named or (announce.member and not announce.joins))
-        if was_replaced or (known is None and (was_member or not announce.joins)):
+        if was_replaced or (known is None and not announce.reader and (was_member or not announce.joins)):
             if raft.membership.index > raft.committed:
                 return AnnounceResponse(Verdict.WAIT, "the membership is being changed")
             reason = f"it is not a member any more, says {raft.node}, which leads term {raft.term}"
@@ -337,7 +340,8 @@ class JoinProtocol:
         member = Member(node, announce.incarnation, announce.peer_address)
         if known == member:
             return AnnounceResponse(Verdict.MEMBER)
-        standby = node in raft.configuration.standbys or (announce.standby and node not in raft.configuration.voters)
+        keeps_role = is_other or node in raft.configuration.voters  # a predecessor may have given up its vote
+        standby = node in raft.configuration.standbys or (announce.standby and not keeps_role)
         try:
             self._replica.propose_change(Change(standbys=(member,)) if standby else Change(joining=(member,)))
         except (Busy, InvalidRequest, Refused) as error:

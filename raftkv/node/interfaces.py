@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from raftkv.codec.attendance import MemberKind
 from raftkv.codec.group_messages import GroupMessage
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import KvMachine
@@ -56,6 +57,8 @@ class NodeRuntime(Struct, frozen=True, kw_only=True):
     """Queues a message for a peer. Returns False if it was definitely not sent."""
     is_connected: Callable[[NodeId], bool]
     membership: MembershipListener
+    dial_seldom: Callable[[frozenset[NodeId]], None] = lambda nodes: None
+    """Names the members from which the transport may back off."""
     on_peer_health: Callable[[NodeId], None] = lambda node: None
     """Called after each health report from a member."""
     send_to_group: Callable[[str, GroupMessage], bool] = lambda address, message: False
@@ -98,6 +101,9 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
     """The settings of a node's components. The Raft core is configured by its creator."""
 
     member: MemberInfo
+    kind: MemberKind = MemberKind.INITIAL
+    first_known: tuple[NodeId, ...] = ()
+    """The initial members, or the member through which the node joined."""
     replica: ReplicaSettings = ReplicaSettings()
     router: RouterSettings = RouterSettings()
     autopilot: AutopilotSettings = AutopilotSettings()

@@ -1,11 +1,13 @@
 """Graceful shutdown: turn new requests away, answer those in flight, and transfer leadership.
 
-The node keeps running meanwhile. The runtime closes the sockets and the storage afterwards.
+An ephemeral node that joined also gives up its place (`membership.leaving`). The node keeps running meanwhile. The
+runtime closes the sockets and the storage afterwards.
 """
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from typing import Final
 
 from raftkv.errors import InvalidRequest, Refused
@@ -28,9 +30,17 @@ TRANSFER_RETRY_MS: Final = 1_000
 
 
 class GracefulShutdown:
-    """The graceful shutdown of one node. It begins with the first `poll`."""
+    """The graceful shutdown of one node. It begins with the first `poll`. `leave` is `Leaving.poll`."""
 
-    def __init__(self, driver: Driver, runtime: NodeRuntime, replica: Replica, router: Router) -> None:
+    def __init__(
+        self,
+        driver: Driver,
+        runtime: NodeRuntime,
+        replica: Replica,
+        router: Router,
+        leave: Callable[[int], bool] = lambda now_ms: True,
+    ) -> None:
+        self._leave = leave
         self._driver = driver
         self._runtime = runtime
         self._replica = replica
@@ -56,6 +66,8 @@ class GracefulShutdown:
         self._driver.wake()
         if elapsed_ms >= DRAIN_TIMEOUT_MS:
             self._end_drain(now_ms, elapsed_ms, drained=drained)
+        elif drained and not self._leave(now_ms):
+            return
         elif not self._can_transfer():
             self.finished = drained
         elif is_transfer_due and now_ms >= self._next_transfer_ms:

@@ -31,6 +31,8 @@ class Change(Struct, frozen=True, kw_only=True):
     """Nodes that become voters now. They must be members that have caught up."""
     joining: tuple[Member, ...] = ()
     """Nodes that become learners and are promoted once they have caught up. An existing voter stays a voter."""
+    learners: tuple[Member, ...] = ()
+    """Like `joining`, but an existing voter loses its vote until it is promoted again."""
     standbys: tuple[Member, ...] = ()
     """Nodes that become learners and are never promoted automatically."""
     removed: tuple[NodeId, ...] = ()
@@ -41,7 +43,7 @@ class Change(Struct, frozen=True, kw_only=True):
 
     def described(self) -> dict[str, object]:
         """Return the change as fields for a log event."""
-        roles = {"voters": self.voters, "joining": self.joining, "standbys": self.standbys}
+        roles = {"voters": self.voters, "joining": self.joining, "learners": self.learners, "standbys": self.standbys}
         facts: dict[str, object] = {
             role: [member.id for member in members] for role, members in roles.items() if members
         }
@@ -60,7 +62,7 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
     """
     if configuration.outgoing:
         raise Busy("another membership change is in progress; wait until it is complete")
-    named = (*change.voters, *change.joining, *change.standbys)
+    named = (*change.voters, *change.joining, *change.learners, *change.standbys)
     _check_names(configuration, change, named)
     members = {member.id: member for member in configuration.members}
     replaced = set()
@@ -73,8 +75,8 @@ def begin(configuration: Configuration, change: Change) -> Configuration:
             replaced.add(member.id)
         members[member.id] = merged
 
-    joining, standbys = _names(change.joining), _names(change.standbys)
-    stay = set(configuration.voters) - replaced - standbys - set(change.removed)
+    joining, standbys = _names(change.joining + change.learners), _names(change.standbys)
+    stay = set(configuration.voters) - replaced - standbys - _names(change.learners) - set(change.removed)
     voters = stay | _names(change.voters)
     learners = ((set(configuration.learners) | joining | standbys) - set(change.removed)) - voters
     if not voters:

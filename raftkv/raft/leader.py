@@ -276,7 +276,11 @@ class Leader:
             set(configuration.learners).difference(configuration.standbys, configuration.outgoing)
             & self._previously_active
         )
-        ready = [Member(node) for node in sorted(joining) if self.peers[node].counts and self._is_caught_up(node)]
+        ready = [
+            Member(node)
+            for node in sorted(joining)
+            if self.peers[node].counts and self._is_caught_up(node) and raft.may_promote(node)
+        ]
         self._catch_up_index = max(self._catch_up_index, raft.log.committed)
         if ready:
             with suppress(Busy):  # retried after the next election timeout

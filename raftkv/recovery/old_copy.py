@@ -21,6 +21,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
+from raftkv.codec.attendance import AttendanceRecord
 from raftkv.codec.history import MAX_STARTS, HistoryReport, PeerMemory
 from raftkv.errors import DiskFull
 from raftkv.events import EventLogger
@@ -86,6 +87,8 @@ class OldCopyGuard:
         self._disk_full = False
         self.trust_copy_syntax = "--trust-copy {}"
         """How the operator overrides an alarm, with {} for its code."""
+        self.attendance: Callable[[], AttendanceRecord] = lambda: self._saved.attendance
+        """Returns the record that shares the history file: the stored one, until its owner replaces this."""
 
     def open(self, *, restored: bool = False, trust_copy: str | None = None) -> None:
         """Examine the directory and record this start. Blocks.
@@ -252,7 +255,14 @@ class OldCopyGuard:
 
     def _history(self) -> History:
         self._peers = {node: memory for node, memory in self._peers.items() if self._raft.view.member(node) is not None}
-        return History(self._starts, self._index, tuple(self._peers.values()), self._mark, stamp=self._saved.stamp)
+        return History(
+            self._starts,
+            self._index,
+            tuple(self._peers.values()),
+            self._mark,
+            stamp=self._saved.stamp,
+            attendance=self.attendance(),
+        )
 
     def _save_later(self) -> None:
         def save() -> None:

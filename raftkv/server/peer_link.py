@@ -184,7 +184,9 @@ class Link:
     @property
     def _longest_pause_s(self) -> float:
         is_running = self.incoming is not None or self.node in self._network.other_foundings.recent()
-        return SELDOM_RETRY_SECONDS if self.node in self._network.seldom and not is_running else LAST_RETRY_SECONDS
+        may_found = self.hello is not None and self.hello.is_initial_member  # older releases state it only here
+        backs_off = self.node in self._network.seldom and not is_running and not may_found
+        return SELDOM_RETRY_SECONDS if backs_off else LAST_RETRY_SECONDS
 
     async def _use_connection(self, address: Address) -> Outgoing:
         """Dial `address`, and return the connection once it has ended."""
@@ -202,9 +204,12 @@ class Link:
 
     async def _warn_unless_dialed(self, connection: Outgoing) -> None:
         """Warn if a voter of an older release accepts this reader's connection, but opens none in return."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(QUIET_SECONDS):
-                await connection.done.wait()
+        is_open = False
+        while not (is_open or connection.ended):  # wait for one whole period after the handshake
+            is_open = connection.hello is not None
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(QUIET_SECONDS):
+                    await connection.done.wait()
         if self.outgoing is connection and self.incoming is None and self._network.is_voter(self.node):
             reason = (
                 f"{self.node} cannot reach this read-only node at {self._network.info.peer_address}; allow incoming "

@@ -29,7 +29,7 @@ from raftkv.sim.faults.plan import PlannedFault, PlanSubset, draw_plan, stream
 from raftkv.sim.faults.process import MAX_CLOCK_RATE
 from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, FaultScheduler
 from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
-from raftkv.sim.liveness import LivenessChecker, compare_states
+from raftkv.sim.liveness import RECOVERY_TIMEOUT_MS, LivenessChecker, compare_states
 from raftkv.sim.node import SimNode
 from raftkv.sim.successors import refound, restore, successor_swarm
 from raftkv.sim.swarm import Swarm, draw_swarm
@@ -250,8 +250,11 @@ class Cluster:
             self.coordination.finish()
             liveness.recover(self.nodes)
             self.coordination.check(self.nodes)
-        gone = {member.id for member in self.checker.members} - {node.name for node in self.nodes}
-        if gone:
+        end_us = self.schedule.now_us + RECOVERY_TIMEOUT_MS * 1_000
+        while self.swarm.tuning.temporary_members and self._stopped_members() and self.schedule.now_us < end_us:
+            self.schedule.run_until(self.schedule.now_us + 1_000_000)  # the autopilot removes those that closed
+            liveness.recover(self.nodes)
+        if gone := self._stopped_members():
             raise Violation("membership", f"{gone} are members, but have stopped")
         compare_states(self.nodes, self.checker.model)
         self.workload.check()
@@ -264,6 +267,9 @@ class Cluster:
             second = Cluster(self.seed, Run(swarm=successor_swarm(self.swarm), node_class=self._node_class), self)
             (refound if self.swarm.successor == "refounding" else restore)(self, second, stream(self.seed, "restarts"))
         return self._outcome()
+
+    def _stopped_members(self) -> set[str]:
+        return {member.id for member in self.checker.members} - {node.name for node in self.nodes}
 
     def _run_with_small_disks(self, end_us: int) -> None:
         """Run a fault phase in which the data grows and shrinks, because long and short values alternate."""

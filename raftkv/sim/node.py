@@ -21,6 +21,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from raftkv.codec.attendance import MemberKind
 from raftkv.codec.group_messages import GroupMessage
 from raftkv.codec.meeting import Side
 from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
@@ -69,6 +70,7 @@ from raftkv.router.router import Router
 from raftkv.router.users.directory import KnownUsers
 from raftkv.sim.checkers.autopilot import AutopilotChecker
 from raftkv.sim.checkers.clock import ObservedClock
+from raftkv.sim.checkers.leaving import LeavingChecker
 from raftkv.sim.checkers.shutdown import ShutdownChecker
 from raftkv.sim.coverage.crash_points import point_of
 from raftkv.sim.coverage.probes import ProbedRaft
@@ -453,12 +455,14 @@ class SimNode(Host):
             self.node.autopilot, raft, config.autopilot, runtime.monotonic_ms, checker.probes
         )
         self._shutdown_checker = ShutdownChecker(self.name, checker.probes)
+        self._leaving_checker = LeavingChecker(raft, self.world.trace)
         self._port: ClientPort | None = None
 
     def _config(self, identity: Identity, contacts: Sequence[Member]) -> NodeConfig:
         tuning = self.world.tuning
         return NodeConfig(
             member=self._member_info(identity),
+            kind=self._kind(identity),
             replica=replace(tuning.replica, max_machine_version=tuning.replica.max_machine_version or self.max_version),
             router=tuning.router,
             autopilot=tuning.autopilot,
@@ -467,10 +471,22 @@ class SimNode(Host):
             restored=self.declared_restored,
         )
 
+    def _kind(self, identity: Identity) -> MemberKind:
+        if not identity.joins:
+            return MemberKind.INITIAL
+        if not self.world.tuning.temporary_members:
+            return MemberKind.JOINED
+        return MemberKind.READER if identity.standby and identity.incarnation % 2 else MemberKind.EPHEMERAL
+
     def _member_info(self, identity: Identity) -> MemberInfo:
         address = f"{self.name}:7000"
         return MemberInfo(
-            incarnation=identity.incarnation, peer_address=address, joins=identity.joins, standby=identity.standby
+            incarnation=identity.incarnation,
+            peer_address=address,
+            joins=identity.joins,
+            standby=identity.standby,
+            ephemeral=self._kind(identity).is_temporary,
+            reader=self._kind(identity) is MemberKind.READER,
         )
 
     def _open_state(self, *, only_copy: bool) -> tuple[StateDirectory, KvMachine]:
@@ -598,10 +614,15 @@ class SimNode(Host):
             self.wal.close()
         self.node.close()
         self._state = None
-        if self._removed:
+        if self._removed or self._has_left():
             self.world.trace.count(self.name, "retired")
             self.spare = True
         self.die(Survival.CLEAN, "removed" if self._removed else "shut down")
+
+    def _has_left(self) -> bool:
+        """Return whether the node is ephemeral, and the cluster can do without its data."""
+        configurations = (self.world.checker.committed_configuration[1], self.replica.raft.configuration)
+        return self.node.leaving.has_begun and all(self.name not in View(one).voting for one in configurations)
 
     def kill(self, *, power: Survival | None = None) -> None:
         """Kill the process, or with `power` cut the machine's power."""
@@ -671,6 +692,8 @@ class SimNode(Host):
         """Send a peer message. Return False if it was definitely not sent."""
         data = encode_message(message)
         unreliable = isinstance(message, (MessageBase, Health))
+        if self.serves:
+            self._leaving_checker.sends(node, message)
         if isinstance(message, ForwardWrites):
             self.world.checker.probes.forwards(self.name, node, message)
         if isinstance(message, SnapshotOffer) and self.diverged:
@@ -716,6 +739,8 @@ class SimNode(Host):
 
         def connected() -> None:
             self._connected.add(node)
+            if self.serves:
+                self._leaving_checker.peer_connected(node)
             (self.repair or self.node.peers).connected(node)
 
         self.world.trace.note(self.name, "connected", node)

@@ -409,12 +409,15 @@ def _with_lifecycle(swarm: Swarm, rng: random.Random) -> Swarm:
 def _with_auto_removal(swarm: Swarm, rng: random.Random) -> Swarm:
     """Return `swarm` with long outages, an autopilot that removes silent members after seconds, and joining nodes."""
     swarm = _with_changes(swarm, rng)
-    # Other faults are rare, because each election restarts the grace period.
+    # Other faults are rare, because a leader must miss a member for seconds before it acts.
     rare = Rates(**{kind: 4 * mean_ms for kind, mean_ms in _means(swarm.rates).items()})
     rates = replace(rare, remove=0, replace=0, promote=0, demote=0, reshape=0, outage=3_000, join=1_500)
     autopilot = AutopilotSettings(remove_after_ms=rng.choice((3_000, 4_000)), min_voters=rng.choice((2, 3)))
-    tuning = replace(swarm.tuning, autopilot=autopilot)
-    return replace(swarm, auto_removal=True, rates=rates, tuning=tuning, fault_phase_ms=rng.randint(9_000, 12_000))
+    fault_phase_ms = rng.randint(9_000, 12_000)
+    tuning = replace(swarm.tuning, autopilot=autopilot, temporary_members=rng.random() < 0.5)
+    if tuning.temporary_members:
+        rates = replace(rates, join=500, shutdown=1_500)
+    return replace(swarm, auto_removal=True, rates=rates, tuning=tuning, fault_phase_ms=fault_phase_ms)
 
 
 def _with_upgrades(swarm: Swarm, rng: random.Random) -> Swarm:

@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from raftkv.codec.attendance import AttendanceRecord
 from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.codec.history import PeerMemory, Starts
 from raftkv.errors import Corrupt, DiskFull, StorageError, Unreadable
@@ -46,6 +47,7 @@ class History(Struct, frozen=True, array_like=True):
         stopped: the node wrote this file while stopping, so its log has not changed since.
         stamp: the number in the name of the stamp file.
         fingerprint: the fingerprint of the stamp file.
+        attendance: when each member was last heard. Releases before 0.10.0 drop it, so it cannot age unnoticed.
     """
 
     starts: Starts = (0,)
@@ -55,6 +57,7 @@ class History(Struct, frozen=True, array_like=True):
     stopped: bool = False
     stamp: Annotated[int, Meta(ge=0, le=1 << 62)] = 0
     fingerprint: Fingerprint | None = None
+    attendance: AttendanceRecord = AttendanceRecord()
 
 
 _decoder = msgspec.msgpack.Decoder(History)

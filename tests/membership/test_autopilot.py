@@ -10,7 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from raftkv.codec.attendance import AttendanceRecord, MemberKind
 from raftkv.codec.peer_messages import Health
+from raftkv.membership.attendance import Attendance
 from raftkv.membership.autopilot import (
     RETRY_MS,
     SLOW_US,
@@ -221,7 +223,16 @@ class Leading:
         self.single.lead()
         self.told: dict[NodeId, Health] = {}
         settings = AutopilotSettings(remove_after_ms=DEAD_MS, min_voters=1, move_after_ms=MOVE_MS)
-        self.autopilot = Autopilot(self.single.replica, settings, self.told.get, lambda: 7)
+        attendance = Attendance(
+            self.single.replica.raft,
+            MemberKind.INITIAL,
+            AttendanceRecord(),
+            1_000,
+            lambda *_: True,
+            self.told.__contains__,
+            self.told.get,
+        )
+        self.autopilot = Autopilot(self.single.replica, settings, self.told.get, lambda: 7, attendance)
         self.now_ms = 0
         for node in ("n1", "n2", "n3"):
             self.told[node] = Health((), 0, 4, None, "", leader_priority=10)

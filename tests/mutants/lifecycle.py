@@ -12,7 +12,7 @@ from tests.mutants.cluster import simulated
 from tests.mutants.registry import plant
 from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS
 
-AT_MINIMUM = replace(AUTO_REMOVAL, nodes=3, spares=2)
+AT_MINIMUM = replace(AUTO_REMOVAL, nodes=3, spares=3)
 """The cluster has exactly the minimum number of voters."""
 
 

@@ -60,7 +60,7 @@ class Harness:
         self.driver = Driver(runtime, ReplicaSettings(tick_ms=TICK_MS, heartbeat_ticks=HEARTBEAT_TICKS))
         self.clock = LogClock("n1")
         self.driver.attach(self.replica, self.router, self.clock, other, other, ())
-        self.peers = PeerEvents(self.driver, runtime, self.replica, self.router, other, other, other, other, other)
+        self.peers = PeerEvents(self.driver, runtime, self.replica, self.router, *[other] * 7)
 
     @property
     def happened(self) -> list[str]:

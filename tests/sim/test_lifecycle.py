@@ -27,14 +27,22 @@ AUTO_REMOVAL = replace(
     swarm_with(
         Rates(outage=4_000),
         tuning=replace(TUNING, autopilot=AutopilotSettings(remove_after_ms=3_200, min_voters=3)),
-        nodes=4,
+        nodes=5,
         fault_phase_ms=12_000,
     ),
     load=_LIGHT_LOAD,
     spares=1,
     auto_removal=True,
-    clock_rates=(1.0,) * 5,
-    wall_offsets_ms=(0,) * 5,
+    clock_rates=(1.0,) * 6,
+    wall_offsets_ms=(0,) * 6,
+)
+VISITORS = replace(
+    AUTO_REMOVAL,
+    nodes=3,
+    spares=3,
+    rates=Rates(join=200, shutdown=500),
+    tuning=replace(AUTO_REMOVAL.tuning, temporary_members=True),
+    fault_phase_ms=3_000,
 )
 
 
@@ -58,9 +66,15 @@ def test_the_situation_arises_and_the_cluster_survives(swarm, hazards) -> None:
     pytest.fail(f"no seed reached {hazards - set(hits)}")
 
 
+@pytest.mark.long
+def test_ephemeral_nodes_leave_and_the_cluster_survives() -> None:
+    assert any(run_seed(seed, Run(swarm=VISITORS)).counts.get("leave_confirmed") for seed in range(1, 9))
+
+
 def test_some_seeds_draw_each_feature() -> None:
     """Ordinary seeds include shutdowns, preferred leaders and automatic removal, and most leave each one out."""
     swarms = [draw_swarm(seed, stream(seed, "swarm")) for seed in range(100)]
     assert 0 < sum(swarm.rates.shutdown > 0 for swarm in swarms) < 50
     assert 0 < sum(bool(swarm.tuning.preferred_leaders) for swarm in swarms) < 50
     assert 0 < sum(swarm.auto_removal for swarm in swarms) < 50
+    assert 0 < sum(swarm.tuning.temporary_members for swarm in swarms) < 50

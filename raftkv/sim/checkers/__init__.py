@@ -8,6 +8,7 @@
 - `chunks`: the chunks of long strings against their value rows.
 - `versions`: the machine versions in the log during rolling upgrades.
 - `autopilot`: the autopilot's removals and leadership transfers.
+- `leaving`: an ephemeral node that was allowed to close has no vote.
 - `shutdown`: a graceful shutdown answers its requests and transfers leadership.
 - `pops`: each popped element reaches its client.
 - `model`: an independent state machine, with `model_values`, `model_collections`, `model_databases`,

@@ -2,7 +2,7 @@
 
 - A member that answered the leader steadily during the grace period is not removed. The autopilot samples the core's
   activity flags, so it may miss an isolated response.
-- A removal leaves at least the minimum number of voters.
+- A removal leaves at least the minimum number of voters. A demotion may count one learner among them.
 - A leader keeps its role for at least `move_after_ms` before the autopilot transfers it.
 """
 
@@ -12,7 +12,8 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.codec.status import Step
-from raftkv.membership.autopilot import REMOVE, Autopilot, AutopilotSettings
+from raftkv.membership.attendance import MISSING_MS
+from raftkv.membership.autopilot import DEMOTE, LEAD, Autopilot, AutopilotSettings
 from raftkv.raft import Raft, Role
 from raftkv.raft.messages import AppendResponse, HeartbeatResponse
 from raftkv.raft.types import NodeId
@@ -46,7 +47,7 @@ class AutopilotChecker:
         execute = autopilot.execute
 
         def checked(step: Step, now_ms: int) -> None:
-            probes.autopilot_acts(removes=step.action == REMOVE)
+            probes.autopilot_acts(removes=step.action != LEAD)
             self._check(step, now_ms)
             execute(step, now_ms)
 
@@ -71,14 +72,17 @@ class AutopilotChecker:
 
     def _check(self, step: Step, now_ms: int) -> None:
         leader, settings, voters = self._raft.node, self._settings, self._raft.configuration.voters
-        if step.action != REMOVE:
+        if step.action == LEAD:
             if (led_ms := now_ms - self._follower_ms) < settings.move_after_ms:
                 raise Violation("autopilot waits", f"{leader} transfers leadership after only {led_ms} ms")
             return
-        if step.node in voters and len(voters) <= settings.min_voters:
+        configuration = self._raft.configuration
+        waiting = step.action == DEMOTE and configuration.learners != configuration.standbys
+        if step.node in voters and len(voters) + waiting <= settings.min_voters:
             raise Violation("autopilot keeps voters", f"{leader} removes {step.node} from the voters {voters}")
         steady_ms = self._steady_ms.get(step.node)
-        if steady_ms is not None and now_ms - steady_ms < settings.remove_after_ms - STEADY_MS:
+        grace_ms = MISSING_MS if step.action == DEMOTE else settings.remove_after_ms
+        if steady_ms is not None and now_ms - steady_ms < grace_ms - STEADY_MS:
             raise Violation(
                 "autopilot spares live members", f"{leader} removes {step.node}, heard {now_ms - steady_ms} ms ago"
             )

@@ -61,6 +61,7 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
         "config": lambda: CONFIG,
         "rng": lambda: EARLIEST,
         "dropped": Counter,
+        "may_promote": lambda: lambda node: True,
         "_dirty": lambda: True,
         "ticks": int,
         "_disk": lambda: DiskLatency(CONFIG),

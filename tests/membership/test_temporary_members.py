@@ -1,0 +1,187 @@
+"""Ephemeral nodes and readers that join a simulated cluster, and then close, die or are cut off."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.codec.attendance import MemberKind
+from raftkv.membership.autopilot import AutopilotSettings
+from raftkv.membership.leaving import LEADERLESS_TIMEOUT_MS
+from raftkv.raft import Role
+from raftkv.raft.changes import Change
+from raftkv.raft.types import Member
+from raftkv.sim.cluster import Cluster, Run, capture_logs
+from raftkv.sim.node import SimNode
+from raftkv.sim.swarm import Rates
+from tests.sim.scenarios import TUNING, swarm_with
+
+pytestmark = pytest.mark.long
+
+
+class NodeOfKind(SimNode):
+    kind = MemberKind.INITIAL
+
+    def _kind(self, identity):
+        return self.kind
+
+
+class Scene:
+    """A cluster without clients and faults, in which no node restarts by itself."""
+
+    def __init__(self, voters, settings):
+        swarm = swarm_with(Rates(), tuning=replace(TUNING, autopilot=settings), nodes=voters)
+        swarm = replace(swarm, spares=6 - voters, clock_rates=(1.0,) * 6, wall_offsets_ms=(0,) * 6)
+        self.cluster = Cluster(1, Run(swarm=swarm, node_class=NodeOfKind))
+        self.nodes = {node.name: node for node in self.cluster.machines}
+        for node in self.nodes.values():
+            node.died = lambda node: None
+
+    @property
+    def configuration(self):
+        return self.cluster.checker.committed_configuration[1]
+
+    @property
+    def leader(self):
+        return next((node for node in self.nodes.values() if node.serves and node.replica.role is Role.LEADER), None)
+
+    def run(self, ms):
+        self.cluster.schedule.run_until(self.cluster.schedule.now_us + ms * 1_000)
+
+    def until(self, condition, within_ms=6_000):
+        for _ in range(within_ms // 10):
+            if condition() and not self.configuration.outgoing:
+                return
+            self.run(10)
+        pytest.fail(f"not reached with {self.configuration}")
+
+    def join(self, name, kind=MemberKind.EPHEMERAL, *, standby=False):
+        node = self.nodes[name]
+        node.replace_disk()
+        node.kind, node.as_standby, node.spare = kind, standby, False
+        node._choose_contact = lambda: self.configuration.members[:1]
+        node.start()
+        self.until(lambda: not node.wiped and name in self.configuration.voters + self.configuration.standbys)
+        self.run(100)
+        return node
+
+    def close(self, *nodes):
+        for node in nodes:
+            node.shut_down()
+        self.until(lambda: not any(node.alive for node in nodes), LEADERLESS_TIMEOUT_MS)
+
+
+@contextlib.contextmanager
+def running(voters, kind=MemberKind.INITIAL, **settings):
+    scene = Scene(voters, AutopilotSettings(**settings))
+    with capture_logs(scene.cluster.trace, scene.cluster.world):
+        for node in scene.cluster.nodes:
+            node.kind = kind
+            node.start()
+        scene.until(lambda: scene.configuration.voters and scene.leader)
+        scene.run(100)
+        yield scene
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_voters_that_close_give_up_their_votes_until_they_start_again(leads):
+    with running(1) as scene:
+        visitors = [scene.join(name) for name in ("n2", "n3", "n4")]
+        if leads:
+            scene.leader.transfer("n2")
+            scene.until(lambda: scene.leader is visitors[0])
+        scene.close(*visitors)
+        assert (scene.configuration.voters, scene.configuration.learners) == (("n1",), ("n2", "n3", "n4"))
+        scene.join("n2")
+        assert scene.configuration.voters == ("n1", "n2")
+
+
+def test_a_node_that_is_slow_to_close_is_not_promoted_again():
+    with running(1) as scene:
+        node = scene.join("n2")
+        scene.until(lambda: node.node.leaving.poll(node.now_ms))
+        scene.run(1_000)
+        assert scene.configuration.voters == ("n1",)
+
+
+def test_a_standby_leaves_only_if_it_is_ephemeral():
+    with running(1) as scene:
+        scene.close(scene.join("n2", standby=True), scene.join("n3", MemberKind.JOINED, standby=True))
+        assert scene.configuration.learners == ("n3",)
+
+
+def test_a_role_that_an_operator_gave_outlasts_a_restart():
+    with running(1) as scene:
+        visitors = scene.join("n2", standby=True), scene.join("n3")
+        scene.leader.replica.propose_change(Change(voters=(Member("n2"),), standbys=(Member("n3"),)))
+        scene.until(lambda: scene.configuration.standbys == ("n3",))
+        scene.close(*visitors)
+        scene.join("n2", standby=True)
+        scene.join("n3")
+        assert (scene.configuration.voters, scene.configuration.standbys) == (("n1", "n2"), ("n3",))
+
+
+def test_closing_does_not_wait_without_a_majority():
+    with running(2) as scene:
+        node = scene.join("n3")
+        scene.nodes["n1"].kill()
+        scene.nodes["n2"].kill()
+        scene.close(node)
+        assert "n3" in scene.configuration.voters
+
+
+def test_closing_does_not_ask_a_leader_of_an_older_release():
+    with running(2, MemberKind.UNKNOWN) as scene:
+        scene.close(scene.join("n3"))
+        assert "n3" in scene.configuration.voters
+
+
+@pytest.mark.parametrize("voters", [2, 3])
+def test_killed_voters_do_not_pile_up(voters):
+    with running(voters) as scene:
+        for name in ("n4", "n5", "n6"):
+            scene.join(name).kill()
+            assert scene.configuration.voters[voters:] == (name,)
+        scene.run(4_500)
+        assert len(scene.configuration.voters) == 3
+
+
+def test_a_voter_that_was_only_cut_off_votes_again():
+    with running(3) as scene:
+        node = scene.join("n4")
+        node.pause()
+        scene.until(lambda: scene.configuration.learners == ("n4",))
+        node.resume()
+        scene.until(lambda: "n4" in scene.configuration.voters)
+
+
+def test_a_silent_reader_is_removed_soon_and_returns_by_itself():
+    with running(1, remove_reader_after_ms=3_000) as scene:
+        reader = scene.join("n2", MemberKind.READER, standby=True)
+        scene.join("n3", standby=True).kill()
+        reader.pause()
+        scene.until(lambda: scene.configuration.standbys == ("n3",))
+        reader.resume()
+        scene.until(lambda: scene.configuration.standbys == ("n2", "n3"))
+
+
+def test_a_silent_reader_stays_while_an_older_release_may_lead():
+    with running(1, remove_reader_after_ms=3_000) as scene:
+        scene.join("n2", MemberKind.UNKNOWN)
+        scene.join("n3", MemberKind.READER, standby=True).kill()
+        scene.run(5_000)
+        assert scene.configuration.standbys == ("n3",)
+
+
+def test_silence_adds_up_across_restarts_without_the_time_between():
+    with running(1, remove_after_ms=10_000) as scene:
+        scene.join("n2", MemberKind.JOINED, standby=True).kill()
+        for _ in range(3):
+            assert scene.configuration.standbys == ("n2",)
+            scene.run(4_500)
+            scene.close(scene.nodes["n1"])
+            scene.run(60_000)
+            scene.nodes["n1"].start()
+        assert scene.configuration.standbys == ()

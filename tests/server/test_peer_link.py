@@ -1,0 +1,139 @@
+"""When a peer is dialed: readers, dormant members, and members at this node's own address."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.server import peer_link
+from raftkv.server.settings import Address
+from tests.server.journal import Journal
+from tests.server.peer_doubles import NOWHERE, Node, Stranger, chunk, close, facts
+
+
+@pytest.fixture
+def dials(monkeypatch):
+    """A journal of (dialer, dialed) for each dial. They follow each other quickly."""
+    journal, connect = Journal(), peer_link.Link._connect
+
+    async def record(link, connection, address):
+        await connect(link, connection, address)
+        journal.add((connection.network.info.node, link.node))
+
+    monkeypatch.setattr(peer_link.Link, "_connect", record)
+    monkeypatch.setattr(peer_link, "FIRST_RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(peer_link, "LAST_RETRY_SECONDS", 0.001)
+    return journal
+
+
+async def listening(name, **changes):
+    node = Node(facts(name, **changes))
+    node.network.info = replace(node.network.info, peer_address=str(await node.listen()))
+    return node
+
+
+def reader(**options):
+    """Return a reader that cannot be dialed."""
+    return Node(facts("n2", is_reader=True, peer_address=str(NOWHERE)), **options)
+
+
+async def exchange(one, two, number):
+    await one.up("n2")
+    await two.up("n1")
+    for sender, receiver in ((one, two), (two, one)):
+        assert sender.network.send(receiver.network.info.node, chunk(number, 300_000))
+        await receiver.journal.wait(lambda _, receiver=receiver: len(receiver.values) == number, "the message")
+
+
+def test_a_reader_needs_only_its_own_connection_and_leaves_no_link(run, dials):
+    async def main():
+        one, two = await listening("n1"), reader()
+        two.network.set_peers({"n1": one.address})
+        await exchange(one, two, 1)
+        one.network._links["n2"].incoming.end("broken by the test")
+        await two.journal.wait(lambda events: ("down", "n1") in events, "the disconnection")
+        await exchange(one, two, 2)
+        task = one.network._links["n2"]._task
+        await close(two)
+        await task
+        assert (one.network._links, set(dials.events)) == ({}, {("n2", "n1")})
+        await close(one)
+
+    run(main())
+
+
+def test_a_reader_must_prove_the_secret(run):
+    async def main():
+        one, two = await listening("n1"), reader(secret=b"another secret")
+        two.network.set_peers({"n1": one.address})
+        await one.refusal("cluster secret")
+        assert not one.network.send("n2", chunk(1))
+        await close(one, two)
+
+    run(main())
+
+
+@pytest.mark.parametrize("is_reader", [False, True], ids=["a voter", "another reader"])
+def test_a_reader_dials_back_a_node_that_has_moved(run, is_reader):
+    async def main():
+        one, two = await listening("n1", is_reader=is_reader), await listening("n2", is_reader=True)
+        two.network.set_peers({"n1": NOWHERE})
+        one.network.set_peers({"n2": two.address})
+        await exchange(one, two, 1)
+        await close(one, two)
+
+    run(main())
+
+
+def test_a_reader_names_the_older_voter_that_does_not_dial_it(run, monkeypatch):
+    monkeypatch.setattr(peer_link, "QUIET_SECONDS", 0.01)
+
+    async def main():
+        two, accepted = reader(), asyncio.Queue()
+        async with await asyncio.start_server(
+            lambda *ends: accepted.put_nowait(Stranger(*ends)), "127.0.0.1", 0
+        ) as port:
+            two.network.set_peers({"n1": Address(*port.sockets[0].getsockname())})
+            older = await accepted.get()
+            assert await older.shake(facts("n1"), None) is None
+            await two.refusal("n1 cannot reach")
+            assert two.network.connected("n1") is None
+            await close(two)
+            await older.closed()
+
+    run(main())
+
+
+def test_a_dormant_member_is_dialed_seldom_until_it_is_needed(run, dials, monkeypatch):
+    monkeypatch.setattr(peer_link, "FIRST_RETRY_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_link, "SELDOM_RETRY_SECONDS", 3600.0)
+
+    async def main():
+        one = Node(facts("n1"))
+        one.network.dial_seldom({"n2"})
+        one.network.set_peers({"n2": NOWHERE, "n3": NOWHERE})
+        await dials.wait(lambda events: events.count(("n1", "n3")) > 10, "dials to n3")
+        assert dials.events.count(("n1", "n2")) == 1
+        one.network.dial_seldom(set())
+        await dials.wait(lambda events: events.count(("n1", "n2")) > 10, "dials to n2")
+        await close(one)
+
+    run(main())
+
+
+def test_a_node_at_the_address_of_another_member_warns_once(run, dials):
+    async def main():
+        one, three = await listening("n1"), await listening("n3")
+        for node in (one, three):
+            node.network.set_peers({"n2": three.address})
+        for count in (10, 20):
+            await dials.wait(lambda events, count=count: events.count(("n1", "n2")) > count, "dials to n2")
+            three.network._last_warning -= 1
+        [warning] = three.logged
+        assert "raftkv member remove n2" in warning["reason"]
+        assert dials.events.count(("n3", "n2")) == 1
+        await close(one, three)
+
+    run(main())
