@@ -9,7 +9,8 @@ Invariants:
 - A forked child neither renews nor revokes its parent's leases.
 
 A lease that a lock no longer needs is kept as a spare for a moment, so that the next acquisition needs no grant. A
-spare has nothing attached to it. A keeper ends when it has no leases left.
+spare has nothing attached to it, so it is left to expire if its node has stopped.
+A keeper ends when it has no leases left.
 """
 
 from __future__ import annotations
@@ -92,6 +93,8 @@ class KeptLease:
         self._founding = Founding(backend)
         self._process = os.getpid()
         self._state = _State.IN_USE
+        self._is_unused = False
+        """Whether it is a spare, or was one until its revocation began."""
         self._lost: LostEvent | AsyncLostEvent | None = None
         self._give_up_s = self._until_s = math.inf
         self._renewed(sent_s)
@@ -136,7 +139,7 @@ class KeptLease:
         with _lock:
             self.report_to(None)
             if self._state is _State.IN_USE:
-                self._state, self._held_node = _State.SPARE, None
+                self._state, self._held_node, self._is_unused = _State.SPARE, None, True
                 self._keeper.spares.setdefault(self.ttl_s, {})[self.id] = self
                 self._schedule(min(self._renew_s, monotonic() + _SPARE_S))
 
@@ -213,7 +216,7 @@ async def lease_for_lock(backend: Backend, ttl_s: float, limit_s: float) -> Kept
             _, lease = spares.popitem()
             if lease.deadline_s - monotonic() > ttl_s / 2 and not lease.is_gone():
                 lease._state, lease._due_s = _State.IN_USE, lease._renew_s
-                lease._held_node = backend.node
+                lease._held_node, lease._is_unused = backend.node, False
                 return lease
     return await grant(backend, ttl_s, backend.event(), limit_s)
 
@@ -302,6 +305,9 @@ class _Keeper:
             outcomes = await self._channel.run(commands, timeout_s)
         except RaftkvError:
             self._disconnect()
+            for lease in revoking:
+                if lease._is_unused:
+                    lease.end(confirmed=False)
             return False
         with _lock:
             if renewing and isinstance(outcomes[0], list):
