@@ -57,8 +57,14 @@ class _State(NamedTuple):
         return bool(self.slots_of(other.log.group))
 
     def shared_with(self, other: _State) -> range:
-        own, others = self.slots_of(self.log.group), other.slots_of(other.log.group)
-        return range(max(own.start, others.start), min(own.stop, others.stop))
+        """Return slots of `other` that this group holds, or that its map gives to a group from another past."""
+        holders, wanted = [self.log.group], other.slots_of(other.log.group)
+        if not self.knows(other):  # a group knows all that had its slots before it
+            holders += [group for group in map_of(self.source).slots if not other.slots_of(group)]
+        shared = (
+            range(max(one.start, wanted.start), min(one.stop, wanted.stop)) for one in map(self.slots_of, holders)
+        )
+        return max(shared, key=len)
 
     def ends_before_split_of(self, child: _State) -> bool:
         """A new group inherits its parent's epoch, and every restore raises the epoch."""
@@ -71,18 +77,15 @@ class _State(NamedTuple):
         return last_write_ms(other.log) <= began_ms(self.log)
 
 
-def undone_by(log: Log, ends: Iterable[Log]) -> Log | None:
-    """Return the log among `ends` that has taken back the slots of `log`, as of their last full backups."""
-    others = [_State(end, end.source) for end in ends if end.source and are_groups([log, end])]
-    return next((one.log for one in others if log.source and one.has_undone(_State(log, log.source))), None)
+def is_undone(log: Log, ends: Iterable[Log]) -> bool:
+    """Return whether one of `ends` has taken back the slots of `log`, as of their last full backups."""
+    others = (_State(end, end.source) for end in ends if end.source and are_groups([log, end]))
+    return any(log.source and one.has_undone(_State(log, log.source)) for one in others)
 
 
-def describe_undone(log: Log, holder: Log) -> str:
+def describe_undone(log: Log) -> str:
     """Say why the group of `log` is abandoned."""
-    return (
-        f"group {log.group} (--log {log.name}) is abandoned: a restore has undone its split, and group {holder.group} "
-        "holds its slots"
-    )
+    return f"group {log.group} (--log {log.name}) is abandoned, because a restore has undone its split"
 
 
 @contextmanager
@@ -156,7 +159,7 @@ class Groups:
                 return False
         for state in states.values():
             if log.source and state.has_undone(_State(log, log.source)):
-                self._warn(describe_undone(log, state.log))
+                self._warn(describe_undone(log))
                 return False
         return True
 
@@ -172,7 +175,7 @@ class Groups:
                 self._warn(f"the backup of group {group} ends before a split, so {slots} come from {other.log.group}")
             elif not other.ends_before_split_of(one):
                 raise BackupError(
-                    f"the groups {group} and {other.log.group} both hold {slots}, because the groups were restored to "
+                    f"the groups {group} and {other.log.group} disagree on who holds {slots}, because they were restored to "
                     "different sides of a split. Give --at a time before that restore, or choose the log of each group "
                     f"that you keep:{self._catalog.options_for(self._ends.values())}"
                 )

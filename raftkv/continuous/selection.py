@@ -15,12 +15,13 @@ from dataclasses import dataclass, field
 from raftkv.backup.location import no_warning
 from raftkv.backup.manifest import GroupMap, Source
 from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.groups import Groups, describe_undone, map_of, naming_group, undone_by, with_slots
+from raftkv.continuous.groups import Groups, describe_undone, is_undone, map_of, naming_group, with_slots
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay, absolute
 from raftkv.continuous.times import check_not_abandoned
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Moment, Place, Time
+from raftkv.slots import HOME
 
 
 @dataclass(frozen=True)
@@ -80,9 +81,18 @@ def select(
     if moment is not None:
         for log in logs:
             check_not_abandoned(catalog, log, moment, warn)
-    elif name is not None and (holder := undone_by(logs[0], catalog.ends())):
-        warn(f"{describe_undone(logs[0], holder)}. Do not resume the two together")
-    if moment is None and (archived := sorted(one.name for one in catalog.logs.values() if one.archived)):
+    else:
+        _warn_of_omissions(catalog, logs, warn, is_named=name is not None)
+    return Selection(catalog, moment, logs, warn, kept_slots)
+
+
+def _warn_of_omissions(catalog: Catalog, logs: list[Log], warn: Callable[[str], None], *, is_named: bool) -> None:
+    if not is_named:
+        named = {group for log in logs if log.source for group in map_of(log.source).slots}
+        for group in sorted(named - {log.group for log in catalog.logs.values()}):
+            warn(f"{catalog.location} has no backup of group {group}")
+    elif logs[0].group != HOME and is_undone(logs[0], catalog.ends()):
+        warn(f"{describe_undone(logs[0])}. If it resumes, its keys replace the newer ones in its slots")
+    if archived := sorted(log.name for log in catalog.logs.values() if log.archived):
         more = f" and {len(archived) - 3:,} more" if len(archived) > 3 else ""
         warn(f"skipped the archived files of {', '.join(archived[:3])}{more}")
-    return Selection(catalog, moment, logs, warn, kept_slots)
