@@ -3,6 +3,7 @@
 import os
 import re
 import shlex
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from structlog.testing import capture_logs
 
 from raftkv import ReplicatedDict
 from raftkv.errors import BackupError
+from raftkv.fs import FileSystem
 from tests.backup.restored_nodes import address, restored, run
 from tests.backup.samples import PASSPHRASE
 from tests.continuous.nodes import wait_for_backup
@@ -53,6 +55,27 @@ def test_one_dict_goes_back_into_a_running_program(backups, monkeypatch):
         monkeypatch.setenv("RAFTKV_SERVER", address(node))
         follow("Take keys out of the backup")
         assert (ReplicatedDict(node, "prices")["tea"], node.client.get("orders")) == (3, b"2")
+
+
+def test_files_go_back_and_later_ones_stay(backups, monkeypatch):
+    with program(backups) as node:
+        files, good = FileSystem(node), {"/a/changed": os.urandom(300_000), "/a/removed": b"good"}
+        files.pipe(good)
+        monkeypatch.setenv("GOOD", str(wait_for_backup(node)))
+        files.pipe({"/a/changed": b"bad", "/a/later": b"new"})
+        files.rm("/a/removed")
+        monkeypatch.setenv("RAFTKV_SERVER", address(node))
+        follow("Take files out of the backup")
+        assert files.cat("/a/*") == good | {"/a/later": b"new"}
+
+
+def test_an_expired_key_of_several_lines_comes_back(backups):
+    line = '{"key":"old","type":"list","value":["x"],"db":0,"expires_at_ms":1000'
+    Path("prices.jsonl").write_text(f'{line},"more":true}}\n{line}}}\n')
+    subprocess.run(["sh", "-c", re.search(r"`(sed .*?)`", PAGE.read_text(encoding="utf-8"))[1]], check=True)
+    with program(backups) as node:
+        invoke("import", "lasting.jsonl", "--server", address(node))
+        assert node.client.llen("old") == 2
 
 
 def test_a_rollback_asks_first_and_its_printed_command_undoes_it(backups):
