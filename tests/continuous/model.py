@@ -11,6 +11,7 @@ from raftkv.backup.pages import pages_of
 from raftkv.backup.retention import BackupSet
 from raftkv.continuous.branch import Branch
 from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.claims import claim_above, list_claims, write_claim
 from raftkv.continuous.entries import Entries
 from raftkv.continuous.header import Header, log_name
 from raftkv.continuous.pieces import Point
@@ -28,11 +29,18 @@ class Killed(BaseException):
     """The uploader has died, and cleans nothing up."""
 
 
+class ArchivedError(OSError):
+    """What Azure's library raises for a file in the archive tier."""
+
+    error_code = "BlobArchived"
+
+
 class Bucket:
-    """The files, the time, and `on_write(path)`, which is called after each write."""
+    """The files, the paths of the `archived` ones, the time, and `on_write(path)`, which is called after each write."""
 
     def __init__(self):
         self.files = {}
+        self.archived = set()
         self.now_ms = START_MS
         self.on_write = lambda path: None
         self.ids = count(1)
@@ -99,6 +107,8 @@ class Directory:
     def get(self, name, max_bytes=None):
         if self._prefix + name not in self._bucket.files:
             raise FileNotFoundError(name)
+        if self._prefix + name in self._bucket.archived:
+            raise ArchivedError("the blob is archived")
         return self._bucket.files[self._prefix + name]
 
     def put(self, name, data):
@@ -216,6 +226,18 @@ class Cluster:
         if has_log:
             self.session().call(Prune(keep_in_line))
         return source
+
+
+class Claimant(Cluster):
+    def __init__(self, bucket=None):
+        super().__init__(bucket)
+        self.claim = claim_above(max(list_claims(self.bucket.root), default=""))
+        write_claim(self.bucket.root, self.claim)
+        self.pieces(2)
+
+    @property
+    def source(self):
+        return replace(super().source, claim=self.claim)
 
 
 def heir_of(cluster, at=None):

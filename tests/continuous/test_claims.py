@@ -9,24 +9,12 @@ from msgspec.structs import replace
 from raftkv.backup.archive import no_progress
 from raftkv.backup.location import locate
 from raftkv.continuous.automatic import find_newest
-from raftkv.continuous.claims import check_claim, claim_above, list_claims, write_claim
+from raftkv.continuous.claims import check_claim, list_claims
 from raftkv.continuous.replay import header_of
 from raftkv.continuous.takeover import Takeover
 from raftkv.errors import BackupError, Fenced
-from tests.continuous.model import Cluster
+from tests.continuous.model import Claimant
 from tests.kv.driver import Driver, empty_store
-
-
-class Claimant(Cluster):
-    def __init__(self, bucket=None):
-        super().__init__(bucket)
-        self.claim = claim_above(max(list_claims(self.bucket.root), default=""))
-        write_claim(self.bucket.root, self.claim)
-        self.pieces(2)
-
-    @property
-    def source(self):
-        return replace(super().source, claim=self.claim)
 
 
 def take_over(bucket, before_publishing=lambda: None, held=""):

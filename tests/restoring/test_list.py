@@ -1,6 +1,7 @@
 """`raftkv backup list`."""
 
 import random
+import shlex
 
 import pytest
 
@@ -14,7 +15,9 @@ from tests.backup.restored_nodes import run
 from tests.backup.samples import PASSPHRASE, backed_up, filled
 from tests.continuous.model import Cluster, heir_of
 from tests.kv.driver import empty_store
+from tests.objects.conftest import node_at
 from tests.restoring.commands import listed
+from tests.waiting import wait_until
 
 
 def entries(periods):
@@ -105,6 +108,23 @@ def test_an_encrypted_backup_is_listed_without_its_passphrase():
     assert (without.logs, without.restore) == (right.logs, right.restore)
     assert right.restore[0].index == 3
     assert "key is wrong" in wrong.restore_error
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("own_logging")
+def test_without_a_continuous_backup_it_names_the_directory_to_restore(backups):
+    with node_at(None, backup_to=backups):
+        wait_until("a backup", lambda: [*backups.glob("*/manifest.json")])
+    [newest] = shlex.split(run("list", backups).splitlines()[-1])
+    assert newest in run("verify", backups, exit_code=1)
+    run("verify", newest)
+
+
+def test_a_rollback_counts_the_same_rows():
+    cluster = Cluster()
+    cluster.back_up()
+    catalog, [log] = Catalog(cluster.bucket.root, None), list_backups(cluster.bucket.root, None).logs
+    assert f" {log.backups[0].rows} rows" in catalog.described(catalog.logs[log.name])
 
 
 def test_manual_backups_are_listed_singly_and_together(tmp_path):

@@ -111,6 +111,17 @@ def test_the_other_side_of_a_fork_is_kept_and_needs_its_name():
     assert writes(bucket, time, other.log) == 9
 
 
+def test_a_moment_in_an_abandoned_log_needs_its_name():
+    first = running(Cluster())
+    second, bucket = running(heir_of(first)), first.bucket
+    roll_back(bucket, log=first.log)
+    for moment in Place(second.state[0]), Time(second.present.clock_ms), Time(second.present.clock_ms + 500):
+        with pytest.raises(BackupError, match=f"--log {second.log}"):
+            writes(bucket, moment)
+        assert writes(bucket, moment, second.log) == 6
+    assert writes(bucket, moment, first.log) == 3
+
+
 def test_the_numbers_stay_above_those_of_another_log_with_a_fast_clock():
     kept = running(Cluster())
     bucket, now_ms = kept.bucket, kept.bucket.now_ms

@@ -34,6 +34,8 @@ def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
     groups = document(None, "backup", "verify", backups)["groups"]
     assert {group["source"]["shards"]["group"] for group in groups} == {"home", child}
     place = "--data-dir", tmp_path / "unused", "--name", "n9", "--peer", "127.0.0.1:1"
+    assert document(None, "backup", "verify", backups, "--at", before_split)["source"]["node"] == "n1"
+    run(None, "backup", "restore", backups, "--at", before_split, "--data-dir", tmp_path / "early", *place[2:])
     advice = run(None, "backup", "restore", backups, *place, code=1)
     assert "different moments" in advice
     servers = ",".join(restore(cluster, backups, "--log", log) for log in re.findall(r"--log (\S+)", advice))
