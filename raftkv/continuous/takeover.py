@@ -8,7 +8,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, Protocol
 
 from msgspec.structs import replace
@@ -19,13 +21,16 @@ from raftkv.backup.manifest import Source
 from raftkv.continuous.automatic import check_single_node, find_newest, publish
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.claims import check_claim, check_not_replaced, claim_above, list_claims, write_claim
-from raftkv.continuous.header import Header
+from raftkv.continuous.header import Ancestor, Header
+from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay
+from raftkv.continuous.successor import find_successor
 from raftkv.errors import BackupError, Fenced
 from raftkv.kv.store import Rows, Store
 
 ATTEMPTS: Final = 3
 """The predecessor's retention can delete what an attempt is reading."""
+_SEARCH_EVERY_S: Final = 0.5
 
 
 class LocalData(Protocol):
@@ -36,6 +41,17 @@ class LocalData(Protocol):
 
     def note_claim(self, claim: str) -> None:
         """Record the claim that is about to be written."""
+
+
+def may_continue(location: Location, log: str, claim: str) -> bool:
+    """Return whether the writer of `log` may go on under `claim`, without a restore. Raises `Fenced` or `BackupError`.
+
+    The claim may instead be that of a later start from the same directory, which ended before it replaced the data.
+    """
+    claims = list_claims(location)
+    check_not_replaced(location, claim, max(claims, default=""))
+    header = Log(location, log, None).read_header()
+    return claim in claims and header is not None and header.source.claim == claim
 
 
 class Takeover:
@@ -66,6 +82,7 @@ class Takeover:
         self._cluster_name = cluster_name
         self._local = local
         self._held = held
+        self._ancestors: tuple[Ancestor, ...] = ()
         self._is_publishing = False
         self._check_running: Callable[[], None] = lambda: None
         self.warn = warn
@@ -87,6 +104,16 @@ class Takeover:
                     raise
         return self._attempt(build)
 
+    def wait_for_successor(self, limit_s: float) -> None:
+        """After `run` has raised `Fenced`, wait until the other instance serves. Two starts could fence each other for ever."""
+        end_s = time.monotonic() + limit_s
+        while time.monotonic() < end_s:
+            self._check_running()
+            with suppress(BackupError):
+                if find_successor(self._location, self._held, "", self._ancestors) is not None:
+                    return
+            time.sleep(_SEARCH_EVERY_S)
+
     def _attempt(self, build: Callable[[], object]) -> bool:
         self._check_running()
         replay = self._find()
@@ -95,7 +122,7 @@ class Takeover:
             replay = self._find()
         if replay is None:
             return False
-        self.replay = replay
+        self.replay, self._ancestors = replay, replay.ancestors
         build()
         return True
 

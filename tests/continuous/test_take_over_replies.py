@@ -1,16 +1,22 @@
 """What the programs of a real node with `take_over` see while its store hangs, and after it was fenced."""
 
 import asyncio
+import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
 import raftkv
+from raftkv.backup.location import locate
 from raftkv.client import Client
+from raftkv.continuous.claims import claim_above, list_claims, write_claim
 from raftkv.embedded.run import PROBE_SECONDS
 from raftkv.errors import Fenced, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
+from raftkv.server.backup import fenced
 from raftkv.server.backup.uploader import LogUploader
+from raftkv.storage.wal.replay import LOG_DIRECTORY
 from tests.continuous.nodes import logging_node
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
@@ -104,7 +110,7 @@ def test_a_fenced_node_says_so_to_its_program_and_to_remote_clients(instance):
         blocked = threads.submit(old.client.blpop, "jobs", DEADLINE_SECONDS)
         wait_until("the pop to block", lambda: b"blocked_clients:1" in old.client.info("clients"))
         with instance("new") as new:
-            with pytest.raises(Uncertain, match=FENCED):
+            with pytest.raises(Unavailable, match=FENCED):
                 remote.set("key", "late")
             assert FENCED in str(blocked.exception())
             assert has_failed(old)
@@ -125,17 +131,77 @@ def test_no_process_of_a_replaced_shared_node_evicts_the_successor(instance, hos
         with pytest.raises(Fenced):
             instance("old", shared=True).start()
         assert new.client.set("key", "new")
-    if not host_notices:  # a failed node keeps its directory locked until its process exits
-        with instance("old", shared=True) as restarted:
-            assert restarted.client.get("key") == b"new"
+    with instance("old", shared=True) as restarted:
+        assert restarted.client.get("key") == b"new"
 
 
-def test_a_shared_node_that_was_not_replaced_passes_to_another_process(instance):
+def test_a_fenced_node_starts_again_only_once_it_is_closed(instance):
+    with instance("old") as old, instance("new") as new:
+        new.client.set("key", "new")
+        with pytest.raises(Unavailable, match=FENCED):
+            old.client.get("key")
+        assert (old.is_fenced, old.running, new.is_fenced) == (True, True, False)
+        with pytest.raises(raftkv.Fenced):
+            instance("old").start()
+    assert old.is_fenced
+    with old:
+        assert (old.client.get("key"), old.is_fenced) == (b"new", False)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_pop_that_the_successor_has_restored_is_delivered(instance, monkeypatch, shared):
+    uploaded, replaced, prove = threading.Event(), threading.Event(), LogUploader._prove
+
+    def prove_late(*arguments):
+        if not uploaded.is_set():
+            uploaded.set()
+            replaced.wait(DEADLINE_SECONDS)
+        prove(*arguments)
+
+    with instance("old", shared=shared) as old, ThreadPoolExecutor() as threads:
+        old.client.rpush("jobs", "first", "second")
+        monkeypatch.setattr(LogUploader, "_prove", prove_late)
+        pop = threads.submit(old.client.within(DEADLINE_SECONDS).lpop, "jobs")
+        wait_until("the upload", uploaded.is_set)
+        with instance("new") as new:
+            replaced.set()
+            assert (pop.result(), new.client.lpop("jobs")) == (b"first", b"second")
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_without_a_successor_new_calls_fail_at_once_and_closing_ends_the_wait(instance, tmp_path, monkeypatch, shared):
+    monkeypatch.setattr(fenced, "STOP_GRACE_S", 0)
+    with ThreadPoolExecutor() as threads, instance("old", shared=shared) as old:
+        old.client.set("key", "early")
+        root = locate(str(tmp_path / "backups"))
+        write_claim(root, claim_above(list_claims(root)[-1]))
+        write = threads.submit(old.client.within(DEADLINE_SECONDS).set, "key", "late")
+        wait_until("the node to notice", lambda: old.is_fenced)
+        assert has_failed(old)
+        assert not write.done()
+    assert isinstance(write.exception(), Uncertain)
+
+
+@pytest.mark.parametrize("loss", [None, "claim", "log", "state"])
+def test_a_shared_node_moves_without_a_restore_unless_files_are_lost(instance, tmp_path, loss):
+    def lose_files(end):
+        end()
+        if loss == "state":
+            (tmp_path / "data/state/CURRENT").write_text("damaged")
+        elif loss:
+            shutil.rmtree(tmp_path / ("backups/claims" if loss == "claim" else f"data/{LOG_DIRECTORY}"))
+
+    instance("data").start().close()  # the log of a restored node cannot rebuild its state
     with instance("data", shared=True) as host, instance("data", shared=True) as attached:
         attached.client.incr("count")
+        claim, hosted = (tmp_path / "data/.claim").read_text(), host._run._hosted
+        hosted.end = partial(lose_files, hosted.end)
         host.close()
         assert attached.client.within(DEADLINE_SECONDS).get("count") == b"1"
         assert attached.client.incr("count") == 2
+        assert ((tmp_path / "data/.claim").read_text() == claim) == (loss is None)
+    with instance("new") as new:
+        assert new.client.get("count") == b"2"
 
 
 @pytest.mark.parametrize("shared", [False, True])

@@ -177,10 +177,34 @@ def test_a_fenced_node_gives_its_reason_to_every_request_in_flight():
     node.run("BLPOP nothing 0", connection=3)
     node.run("SET k held")
     node.do("PING", "SET k unapplied")
-    node.router.fenced("replaced", node.now_ms)
+    assert node.router.fenced("replaced", node.now_ms)
+    assert [len(node.answers(number)) for number in (1, 2, 3)] == [0, 2, 1]
+    node.router.settle("replaced", None, node.now_ms)
     replies = [*node.answers(1), *node.answers(2), *node.answers(3)]
-    assert codes(replies) == ["UNCERTAIN", Simple("PONG"), "UNCERTAIN", "CLUSTERDOWN", "CLUSTERDOWN", "UNCERTAIN"]
+    assert codes(replies) == ["UNCERTAIN", Simple("PONG"), *["CLUSTERDOWN"] * 4]
     assert all("replaced" in reply.message for reply in replies if isinstance(reply, Failure))
+
+
+def test_a_fenced_node_answers_exactly_the_writes_that_its_successor_has_restored():
+    node = HoldingNode()
+    node.run("LPOP list")
+    node.run("MULTI", "INCR n", "EXEC", connection=2)
+    restored = node.replica.applied_index
+    node.run("BLPOP list 0", connection=3)
+    node.router.fenced("replaced", node.now_ms)
+    node.router.settle("replaced", restored, node.now_ms)
+    assert codes([node.answers(number)[-1] for number in (1, 2, 3)]) == [b"a", [2], "CLUSTERDOWN"]
+
+
+def test_only_pops_and_sessions_wait_for_the_successor_beyond_the_timeout():
+    node = HoldingNode()
+    node.run("SET k w")
+    node.run("LPOP list", connection=2)
+    node.run(f"RAFTKV.ONCE {SESSION} 2 1 LPOP list", connection=3)
+    later_ms = node.now_ms + node.settings.timeout_ms
+    node.router.fenced("replaced", later_ms)
+    node.router.settle("replaced", node.replica.applied_index, later_ms)
+    assert codes([node.answers(number)[-1] for number in (1, 2, 3)]) == ["UNCERTAIN", b"a", b"b"]
 
 
 def test_early_acknowledgements_are_refused():

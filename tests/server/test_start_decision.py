@@ -26,3 +26,9 @@ TABLE = {
 @pytest.mark.parametrize("contents", Contents)
 def test_a_start_follows_the_table(contents):
     assert [decision.decide(contents, **column) for column in COLUMNS] == TABLE[contents]
+
+
+@pytest.mark.parametrize("contents", Contents)
+def test_a_shared_node_that_moves_may_resume_only_data_that_was_written_with_take_over(contents):
+    expected = Action.RESUME_IF_CLAIMED if contents is Contents.TAKE_OVER_DATA else TABLE[contents][4]
+    assert decision.decide(contents, **COLUMNS[4], keeps_claim=True) is expected

@@ -7,5 +7,6 @@
     uploader.py       uploads new entries for the continuous backup
     confirmations.py  decides when a reply that waits for those uploads may be sent
     upkeep.py         checks that a full backup leads to those entries, and deletes old ones
+    fenced.py         with `take_over`, a replaced node's wait for its successor
     bridge.py         how their threads reach the event loop
 """

@@ -14,7 +14,7 @@ from typing import Final
 from raftkv.backup.at_exit import only_child_reaches
 from raftkv.backup.manifest import Source
 from raftkv.backup.retention import name_of
-from raftkv.continuous.header import Ancestor, Header, log_name
+from raftkv.continuous.header import Ancestor, Header
 from raftkv.continuous.position import BackupPosition, Mark
 from raftkv.continuous.requests import Audit, FindFork, Has, IsListed, Open, Prune
 from raftkv.continuous.worker import Worker
@@ -29,6 +29,8 @@ AUDIT_EVERY_S = 600.0
 """How often a growing log is checked, in case that files have been deleted or another cluster has appeared."""
 FORK_CHECKS_S: Final = (0, 10, 40, 160)
 """When a node with `restore_if_empty` looks for a fork after its start. A deploy may stop its predecessor that late."""
+PIECES_PER_BACKUP = 5_000
+"""With `take_over`, each write can be a piece. A full backup after this many keeps the next start short."""
 _UNLISTED: Final = (
     "the store accepts the uploads but does not list them, so a restore would find nothing. "
     "Some stores cannot list a path with '//'; write a single '/' in backup_to"
@@ -45,7 +47,10 @@ class LogUpkeep:
     Attributes:
         fork: why a restore would not choose this log by itself, or empty.
         on_change: called after each audit and full backup.
+        header: that of the node's log, once it has been opened.
     """
+
+    header: Header
 
     def __init__(
         self,
@@ -59,7 +64,7 @@ class LogUpkeep:
         self.settings = settings
         self.position = BackupPosition()
         self.on_change: Callable[[], None] = lambda: None
-        self.fork = self._failure = self.log_name = ""
+        self.fork = self._failure = ""
         self._must_prune = settings.take_over
         """A takeover leaves that until the node serves."""
         self._replica = replica
@@ -68,7 +73,7 @@ class LogUpkeep:
         self._schedule = schedule
         self._ancestors = ancestors
         self._describe = describe
-        self._worker = self.new_worker(TIMEOUT_S)
+        self._worker = self.new_worker(TIMEOUT_S, loop.is_stopping)
         self._backup_requested = threading.Event()
         self._needs_backup = False
         self._audited = Mark()
@@ -78,11 +83,18 @@ class LogUpkeep:
 
     # For any thread.
 
-    def new_worker(self, timeout_s: float) -> Worker:
-        """Return a worker for the node's destination."""
+    def new_worker(self, timeout_s: float, is_stopping: Callable[[], bool], *, is_awaited: bool = False) -> Worker:
+        """Return a worker for the node's destination. `is_awaited` says that clients wait for its requests."""
         where, key, schedule = self.settings.backup_to or "", self.settings.backup_key, self._schedule
+        hedges = is_awaited and not schedule.may_be_mount
         return Worker(
-            where, key, timeout_s, self._loop.is_stopping, in_child=schedule.uses_child, connected=schedule.connected
+            where,
+            key,
+            timeout_s,
+            is_stopping,
+            in_child=schedule.uses_child,
+            connected=schedule.connected,
+            hedges=hedges,
         )
 
     def needs_new_child(self) -> bool:
@@ -107,8 +119,7 @@ class LogUpkeep:
     def open(self, worker: Worker) -> None:
         """Open the node's log in `worker`, and notice whether a mount has gone or returned. It blocks."""
         position, tip = self.position, self.position.mark.tip
-        header = Header(self._loop.on_loop(self._describe), self._ancestors)
-        self.log_name = log_name(header.source)
+        header = self.header = Header(self._loop.on_loop(self._describe), self._ancestors)
         has_name = bool(header.source.founding or header.ancestors)  # the founding id will be part of it
         is_new = worker.call(Open(header, must_exist=self.settings.restore_if_empty, writes_header=has_name))
         if (vanished := position.vanished) is not None and worker.call(Has({vanished})):
@@ -126,13 +137,15 @@ class LogUpkeep:
         if has_double_slash and self.position.listing_checked(shows_log=worker.call(IsListed())):
             self._events.error("backup_log_failed", reason=_UNLISTED)
 
-    def audit(self, worker: Worker) -> None:
-        """Find out whether a restore reaches the last piece. It blocks."""
+    def audit(self, worker: Worker) -> int:
+        """Find out whether a restore reaches the last piece, and return how many pieces it would read. It blocks."""
         position, mark = self.position, self.position.mark
-        if mark.tip is not None and mark.term == self._replica.term:
-            found = worker.call(Audit(mark.tip, position.unverified()))
-            if position.audited(mark, found.gap, found.base):
-                self._events.warning("backup_log_gap", reason=found.gap)
+        if mark.tip is None or mark.term != self._replica.term:
+            return 0
+        found = worker.call(Audit(mark.tip, position.unverified()))
+        if position.audited(mark, found.gap, found.base):
+            self._events.warning("backup_log_gap", reason=found.gap)
+        return found.pieces
 
     # For the schedule.
 
@@ -170,7 +183,8 @@ class LogUpkeep:
         self._fork_checks_s = [due_s for due_s in self._fork_checks_s if due_s > time.monotonic()]
         try:
             self.open(self._worker)
-            self.audit(self._worker)
+            if self.audit(self._worker) >= PIECES_PER_BACKUP and self.settings.take_over:
+                self.request_backup()  # a shared node may move before any of its processes has uploaded that many
             self.on_change()
             self._look_for_fork()
             self._failure = ""

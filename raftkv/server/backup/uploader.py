@@ -21,6 +21,7 @@ from raftkv.codec.peer_messages import Health
 from raftkv.codec.status import BackupLogReport
 from raftkv.continuous.branch import Branch
 from raftkv.continuous.entries import Entries
+from raftkv.continuous.header import log_name
 from raftkv.continuous.lag import Lag
 from raftkv.continuous.pieces import Point
 from raftkv.continuous.requests import Has, Preload
@@ -32,8 +33,9 @@ from raftkv.raft.types import Entry, EntryKind, NodeId
 from raftkv.replica.replica import Replica
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.confirmations import Confirmations, State
+from raftkv.server.backup.fenced import SuccessorWait
 from raftkv.server.backup.schedule import BackupSchedule
-from raftkv.server.backup.upkeep import LogUpkeep
+from raftkv.server.backup.upkeep import PIECES_PER_BACKUP, LogUpkeep
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.threads import NodeThread
 
@@ -44,8 +46,6 @@ FINISH_S = 8.0
 CHECK_EVERY_S = 10.0
 """How often a leader that uploads checks that its last pieces are still there."""
 IDLE_CHECK_EVERY_S = 60.0
-PIECES_PER_BACKUP = 5_000
-"""With `take_over`, each write can be a piece. A full backup after this many keeps the next start short."""
 _FIRST_RETRY_S: Final = 0.25
 _LONGEST_RETRY_S: Final = 5.0
 _REPEAT_EVENT_S: Final = 60.0
@@ -62,6 +62,7 @@ class LogUploader:
 
     Attributes:
         on_confirmed: called on the event loop when `confirmed` rises.
+        successor: what the thread does once the node is fenced.
     """
 
     def __init__(
@@ -91,6 +92,7 @@ class LogUploader:
         self._takes_over = upkeep.settings.take_over
         self._note_acknowledged = note_acknowledged
         self._tickets = Confirmations(interval_ms / 1000 if self._takes_over else None)
+        self.successor = SuccessorWait(replica.events)
         upkeep.on_change = self._position_changed
 
         # Changed on the event loop.
@@ -172,6 +174,7 @@ class LogUploader:
 
     def join(self) -> None:
         """Wait for the thread, once the node has halted. It does not wait for the destination."""
+        self.successor.end()
         self._stopping.set()
         self._upload_now()
         if self._thread.is_alive():
@@ -254,7 +257,7 @@ class LogUploader:
     # The thread.
 
     def _run(self) -> None:
-        with closing(self._upkeep.new_worker(TIMEOUT_S)) as worker:
+        with closing(self._upkeep.new_worker(TIMEOUT_S, self._has_ended, is_awaited=self._takes_over)) as worker:
             self._worker = worker
             # A split pauses writes until the new group opens, and loading a library would compete with that for the CPU.
             while self._is_forming() and not self._stopping.is_set():
@@ -273,6 +276,7 @@ class LogUploader:
                     self._step(worker)
                 except Fenced as error:
                     self._loop.stop_node(error)
+                    self.successor.search(worker, self._upkeep.header)
                     return
                 except Exception as error:
                     if self._loop.is_stopping():
@@ -285,6 +289,9 @@ class LogUploader:
                     retry_s = 0.0
                 if not self._stopping.is_set():
                     self._skip_pause.wait(next_s - time.monotonic())
+
+    def _has_ended(self) -> bool:
+        return self._loop.is_stopping() and not self.successor.is_searching
 
     def _has_work(self) -> bool:
         if self._has_log() and self._due_index > self._done_index:
@@ -320,7 +327,7 @@ class LogUploader:
             self._upkeep.audit(worker)
         if self._is_restorable():
             self._tickets.prove(worker, ticket, self._done_index)
-            self._note_acknowledged(self._upkeep.log_name, self._done_index)
+            self._note_acknowledged(log_name(self._upkeep.header.source), self._done_index)
             self._loop.call_soon(partial(self._confirm, ticket))
         else:
             self._tickets.uploaded(ticket)

@@ -31,14 +31,23 @@ class Action(Enum):
 
     It fails, and leaves the data, if the backup lacks writes that were acknowledged from this directory.
     """
+    RESUME_IF_CLAIMED = auto()
+    """Resume if the directory is intact and the store still has its claim. Fail at a higher claim, and otherwise replace."""
     REFUSE = auto()
 
 
-def decide(contents: Contents, *, restore_if_empty: bool, take_over: bool, is_joining: bool) -> Action:
-    """Return the action of a start. `is_joining` says that the node already knows which cluster will send it the data."""
+def decide(
+    contents: Contents, *, restore_if_empty: bool, take_over: bool, is_joining: bool, keeps_claim: bool = False
+) -> Action:
+    """Return the action of a start. `is_joining` says that the node already knows which cluster will send it the data.
+
+    `keeps_claim` says that a shared node with `take_over` only moves to another process of its program.
+    """
     if not restore_if_empty:
         needs_backup = contents in (Contents.TAKE_OVER_DATA, Contents.UNFINISHED_AUTOMATIC_RESTORE)
         return Action.REFUSE if needs_backup else Action.RESUME
+    if keeps_claim and contents is Contents.TAKE_OVER_DATA:
+        return Action.RESUME_IF_CLAIMED
     replaces = take_over or contents is Contents.TAKE_OVER_DATA
     if not replaces and (is_joining or contents is Contents.DATA):
         return Action.RESUME

@@ -1,6 +1,6 @@
 """The data that a node finds in its directory, if it has `take_over` or had it in its last run.
 
-Another instance may have written since, so such a node always restores the backup.
+Another instance may have written since, so such a node restores the backup, unless it only moves within its program.
 
 Invariants:
 
@@ -17,8 +17,9 @@ from typing import Final
 
 from raftkv.continuous.catalog import short_id
 from raftkv.continuous.replay import Replay
-from raftkv.errors import InvalidSettings
+from raftkv.errors import InvalidSettings, RaftkvError
 from raftkv.server.startup.moving import is_node_data
+from raftkv.storage.damaged import NOTE_PATH, STATE_PATH
 from raftkv.storage.disk import OsDisk, read_file, replace_file, sync_directory
 from raftkv.storage.identity import load_identity
 from raftkv.storage.restore_marks import DESCENT_PATH, REFUSED_PATH, TAKE_OVER_PATH
@@ -55,6 +56,15 @@ class EarlierData:
         """Record that `log` has reached `index`. It is not synced, because it only detects a backup that lost files."""
         with suppress(OSError), (self._root / TAKE_OVER_PATH).open("r+b") as file:
             file.write(f"{index:020} {log}\n".encode())
+
+    def intact_log(self) -> str:
+        """Return the log to which the node last uploaded, or an empty string if its data may be incomplete."""
+        disk, found = self._disk, _ACKNOWLEDGED.match(self._read(TAKE_OVER_PATH))
+        with suppress(RaftkvError):
+            if found and load_identity(disk) and disk.exists(f"{STATE_PATH}/CURRENT") and not disk.exists(NOTE_PATH):
+                with closing(Wal.open(disk, self._wal_settings)) as wal:
+                    return found[2] if wal.recovered.last.index >= int(found[1]) else ""
+        return ""
 
     def check_covered_by(self, replay: Replay | None) -> None:
         """See `LocalData`."""

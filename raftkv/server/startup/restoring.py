@@ -6,6 +6,7 @@ The backup's code is imported only by a node with `restore_if_empty`, so that ot
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import TYPE_CHECKING
@@ -40,6 +41,8 @@ class StartupRestore:
         self._events = events
         self._restore: AutomaticRestore | None = None
         self._was_abandoned = False
+        self.seconds = 0.0
+        """How long a takeover took."""
         self.claim = ""
         self.location: Location | None = None
         self.note_acknowledged: Callable[[str, int], None] = lambda log, index: None
@@ -70,6 +73,7 @@ class StartupRestore:
             restore_if_empty=settings.restore_if_empty,
             take_over=settings.take_over,
             is_joining=contact is not None or self._disk.exists(JOINING_PATH),
+            keeps_claim=settings.keeps_claim,
         )
         if action is Action.REFUSE:
             raise self._refusal(contents)
@@ -79,7 +83,7 @@ class StartupRestore:
         await before_restoring()
         if action is Action.RESTORE:
             return await self._restore_newest(settings)
-        await self._replace(settings, contents)
+        await self._replace(settings, contents, may_resume=action is Action.RESUME_IF_CLAIMED)
         return contact
 
     def _finish_interrupted_start(self, settings: NodeSettings) -> None:
@@ -150,7 +154,7 @@ class StartupRestore:
         self._was_abandoned = self._stop.is_set()
         return contact
 
-    async def _replace(self, settings: NodeSettings, contents: Contents) -> None:
+    async def _replace(self, settings: NodeSettings, contents: Contents, *, may_resume: bool) -> None:
         from raftkv.server.startup.earlier_data import EarlierData
         from raftkv.server.startup.taking_over import ReplacingRestore
 
@@ -159,5 +163,9 @@ class StartupRestore:
             restore.clear_empty_directory()
         earlier = EarlierData(self._disk, self._wal_settings, has_unmarked_data=contents is Contents.DATA)
         self.note_acknowledged = earlier.note_acknowledged
-        self.claim = await restore.replace(earlier)
-        self.location = restore.location
+        started_s = time.monotonic()
+        if may_resume and await restore.can_resume(earlier):
+            self.claim = earlier.last_claim()
+        elif not self._stop.is_set():
+            self.claim = await restore.replace(earlier)
+        self.location, self.seconds = restore.location, time.monotonic() - started_s

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from functools import partial
 
 from raftkv.backup.location import Location
 from raftkv.backup.manifest import Source
 from raftkv.continuous.replay import record_descent
-from raftkv.continuous.takeover import Takeover
+from raftkv.continuous.successor import longest_wait_s
+from raftkv.continuous.takeover import Takeover, may_continue
+from raftkv.errors import Fenced
 from raftkv.kv.store import Rows
 from raftkv.server.startup.earlier_data import EarlierData
 from raftkv.server.startup.empty_directory import AutomaticRestore
@@ -19,6 +22,16 @@ class ReplacingRestore(AutomaticRestore):
 
     location: Location | None = None
     """The destination of a takeover, which the node goes on using."""
+
+    async def can_resume(self, earlier: EarlierData) -> bool:
+        """Return whether the node may continue with the earlier data and its claim. Raises `Fenced`."""
+        log, claim = earlier.intact_log(), earlier.last_claim()
+
+        def ask_store() -> bool:
+            self.location = self._locate()
+            return may_continue(self.location, log, claim)
+
+        return bool(log and claim and await self._in_thread(ask_store))
 
     async def replace(self, earlier: EarlierData) -> str:
         """Fill the directory, and return the node's claim, which is empty without `take_over`."""
@@ -46,7 +59,15 @@ class ReplacingRestore(AutomaticRestore):
             self._log_start(takeover.replay)
             self._build(takeover, publish)
 
-        has_state = takeover.run(build, partial(self._check_running, 0, 0))
+        started_s = time.monotonic()
+        try:
+            has_state = takeover.run(build, partial(self._check_running, 0, 0))
+        except Fenced:
+            if not settings.embedded:  # a program decides for itself when to exit
+                limit_s = longest_wait_s(time.monotonic() - started_s)
+                self._events.info("successor_awaited", seconds=round(limit_s))
+                takeover.wait_for_successor(limit_s)
+            raise
         if not has_state:
             self._log_empty_start(location)
         self._events.info("backup_claimed", claim=takeover.claim)

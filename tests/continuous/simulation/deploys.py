@@ -1,6 +1,7 @@
 """A life with `take_over`: up to three instances start, freeze and die at any time, and an operator rolls back.
 
 No acknowledged write may be lost, the location may not fork, and no read may be stale or show a write that is then lost.
+A write that a fenced instance has refused may never appear.
 """
 
 from contextlib import suppress
@@ -8,10 +9,12 @@ from unittest.mock import patch
 
 from raftkv.admin.backups.rollback import Rollback
 from raftkv.backup.archive import no_progress
-from raftkv.continuous.takeover import Takeover
+from raftkv.continuous import successor
+from raftkv.continuous.header import log_name
+from raftkv.continuous.takeover import Takeover, may_continue
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place
-from raftkv.server.backup import uploader
+from raftkv.server.backup import upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Disk, Instance
 from tests.continuous.simulation.life import Life
@@ -25,10 +28,16 @@ class TakingInstance(Instance):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self._held = []
+        self.moves_from = None
 
     def _restore(self):
         life = self._life
-        takeover = Takeover(life.store.connect(), None, "raftkv", life.trace, self)
+        if (host := self.moves_from) is not None:
+            self.claim = host.claim
+            if may_continue(life.store.connect(), log_name(host.schedule.upkeep.header.source), host.claim):
+                life.store.counts["moves"] += 1
+                return host.disk
+        takeover = Takeover(life.store.connect(), None, "raftkv", life.trace, self, self.claim)
         disks = []
 
         def build():
@@ -48,11 +57,27 @@ class TakingInstance(Instance):
 
     def fail(self, error):
         self._life.trace(f"stops: {error}")
+        self.halted = True
+        self._scheduler.spawn(self._settle)
+
+    def _settle(self):
+        try:
+            self.uploader.successor.wait(lambda: bool(self._held), lambda: False, 0, dedicated=True).send(None)
+        except StopIteration as result:
+            restored = result.value
+        for _, reply, index in self._held:
+            if index and restored is not None:
+                self._life.store.counts["late replies" if index <= restored else "late refusals"] += 1
+                if index <= restored:
+                    reply()
+                else:
+                    self._life.checker.refused(self.disk.writes[index])
         self.kill()
 
-    def hold(self, reply):
+    def hold(self, reply, index=0):
+        """`index` is that of a write."""
         self.uploader.on_confirmed = self._release
-        self._held.append((self.uploader.request_confirmation(), reply))
+        self._held.append((self.uploader.request_confirmation(), reply, index))
 
     def _release(self):
         while self._held and self._held[0][0] <= self.uploader.confirmed:
@@ -61,6 +86,10 @@ class TakingInstance(Instance):
 
 class ReplyChecker(Checker):
     """A write is safe once any reply has shown it."""
+
+    def __init__(self, life):
+        super().__init__(life)
+        self._refused, self.chosen_by_rollback = set(), set()
 
     def reported_by(self, instance):
         return set()
@@ -73,6 +102,12 @@ class ReplyChecker(Checker):
     def replied(self, writes, stale):
         require(not stale, "linearizable", f"a reply is wrong about {sorted(stale)}")
         self._safe |= writes
+        wrong = (self._safe & self._refused) - self.chosen_by_rollback
+        require(not wrong, "linearizable", f"{sorted(wrong)} were refused, and have happened")
+
+    def refused(self, write):
+        self._refused.add(write)
+        self.replied(set(), set())
 
 
 class Deploys(Life):
@@ -89,9 +124,13 @@ class Deploys(Life):
         self.trace(self.settings)
         self.store.fault_rate = self.fault_rate
         events = [self.write] * 12 + [self._read] * 4 + [self._deploy] * 3 + [self._freeze] * 2
-        events += [self._stop, self._check] + [self._step_clock] * self.clocks_step
+        events += [self._stop, self._check, self._move, self._deploy_under_load] + [self._step_clock] * self.clocks_step
         events += [self._rewrite, self._roll_back] * self._rolls_back
-        with patch.object(uploader, "PIECES_PER_BACKUP", 5):
+        with (
+            patch.object(uploader, "PIECES_PER_BACKUP", 5),
+            patch.object(upkeep, "PIECES_PER_BACKUP", 5),
+            patch.object(successor, "WAIT_S", 10),
+        ):
             for _ in range(80):
                 self.rng.choice(events)(self.rng.choice(self._alive() or [self.start(None)]))
                 self.pause(self.rng.choice([0.005, 0.02, 0.05, 0.1, 1]))
@@ -99,25 +138,57 @@ class Deploys(Life):
                 process.is_alive = False
             self._check(None)
             self._start_without_faults()
+            self._check_lost_request()
+            self._check_move()
             self._check_fencing()
 
     def _alive(self):
-        return [instance for instance in self.instances if instance.process.is_alive]
+        return [instance for instance in self.instances if instance.process.is_alive and not instance.halted]
+
+    def _check_lost_request(self):
+        instance = self.instances[-1]
+        self.wait_until(lambda: instance.uploader.confirmed, "recovery", "the first write")
+        self.store.loses_next = self.rng.choice([("list", "claims"), ("put", "-log-")])
+        self.write(instance)
+        ticket = instance.uploader.request_confirmation()
+        self.scheduler.sleep(uploader.TIMEOUT_S)
+        require(instance.uploader.confirmed >= ticket, "lost request", "a write waits for the uploader's timeout")
+
+    def _check_move(self):
+        self._move(old := self.instances[-1])
+        new = self.instances[-1]
+        self.wait_until(lambda: new.serves, "moving", "the start of the next process")
+        require(new.disk is old.disk, "moving", "the next process has restored the backup")
+        self.write(new)
+
+    def _move(self, instance):
+        """The process that runs a shared node dies, and another one continues in its directory."""
+        if instance.serves and instance.uploader.confirmed:
+            instance.kill()
+            self.start(None).moves_from = instance
+
+    def _deploy_under_load(self, instance):
+        self._deploy(instance)
+        for _ in range(12):
+            self.write(instance)
+            self.scheduler.sleep(0.04)
 
     def _check_fencing(self):
         old, new = self.instances[-1], self.start(None)
-        self.wait_until(lambda: new.serves and not old.serves, "fencing", "an idle predecessor")
+        with patch.object(self.store, "upload_s", 0.5):
+            self.wait_until(lambda: not old.process.is_alive, "fencing", "an idle predecessor")
+        require(new.serves, "fencing", "a supervisor would restart the predecessor before its successor serves")
 
     def _acknowledge(self, instance, name, token):
         highest = self.checker.highest_token
-        self._read(instance)
-        instance.hold(lambda: self.checker.check_token(token, highest))
+        self._read(instance, instance.applied_index)
+        instance.hold(lambda: self.checker.check_token(token, highest), instance.applied_index)
 
-    def _read(self, instance):
+    def _read(self, instance, index=0):
         if instance.serves:
             writes, set_aside = writes_in(instance.disk.store), self.checker.set_aside
             stale = (self.checker.safe_writes() - set_aside - writes) | (writes & set_aside)
-            instance.hold(lambda: self.checker.replied(writes, stale))
+            instance.hold(lambda: self.checker.replied(writes, stale), index)
 
     def _rewrite(self, instance):
         """A rollback to the end, as for a new passphrase, runs beside all else, and must lose nothing."""
@@ -139,6 +210,7 @@ class Deploys(Life):
         with patch.object(self.store, "fault_rate", 0), suppress(BackupError):
             at, store = Place(self.rng.choice([*instance.disk.writes])), empty_store()
             plan = Rollback(self.store.connect(), None, store, at)
+            self.checker.chosen_by_rollback |= writes_in(store)
             self.write(instance)
             self.checker.states.add(plan.commit(None, self.scheduler.wall_ms() * 1000).source.digest)
             self.checker.set_aside = {name for disk in self.disks() for name in disk.writes.values()} - writes_in(store)

@@ -18,6 +18,7 @@ class Store(Bucket):
     Attributes:
         is_atomic: as in a bucket, an upload is invisible until it is complete.
         refuses: called with the kind and the path of each request.
+        loses_next: a kind, and part of a path. The next such request is never answered.
     """
 
     def __init__(self, scheduler, trace):
@@ -29,6 +30,7 @@ class Store(Bucket):
         self.upload_s = 0.0
         self.may_delete = True
         self.refuses = lambda kind, path: False
+        self.loses_next = None
         self.on_delete = lambda path: None
         self.counts = Counter()
 
@@ -37,6 +39,9 @@ class Store(Bucket):
 
     def request(self, kind, path, effect, tear=None):
         rng = self._rng
+        if self.loses_next and kind == self.loses_next[0] and self.loses_next[1] in path:
+            self.loses_next = None
+            self._scheduler.sleep(None)
         fault = rng.choice(self.faults) if rng.random() < self.fault_rate else None
         if self.fault_rate and "hang" in self.faults and path.endswith("data.bin") and rng.random() < 0.3:
             fault = "hang"  # these long requests are too few for the common rate
