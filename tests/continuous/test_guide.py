@@ -24,7 +24,7 @@ def visit(port):
 
 @pytest.mark.long
 def test_the_count_continues_and_the_fenced_program_exits(tmp_path):
-    program = GUIDE.read_text().partition("```py\n")[2].partition("```")[0].replace("sleep(30)", "sleep(0)")
+    program = GUIDE.read_text().partition("```py\n")[2].partition("```")[0].replace("= 300", "= 0")
     ports, processes = Ports.free(2), []
     (tmp_path / "backups").mkdir()
     with ExitStack() as stack:
