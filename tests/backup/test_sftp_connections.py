@@ -1,14 +1,17 @@
 """How many connections an SFTP server gets, and a login that needs several attempts."""
 
+import gc
 import random
 
 import pytest
 
+import raftkv
 from raftkv.backup.location import disconnect, locate
 from raftkv.backup.transfers import CHUNK_BYTES
 from raftkv.continuous.parallel import in_parallel
 from raftkv.errors import BackupError
-from tests.waiting import wait_until
+from raftkv.net.loopback import HOST, Ports
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -33,6 +36,17 @@ def test_parallel_requests_share_one_connection(sftp, files):
     assert len(sftp.passwords) == 1
     disconnect(location)
     wait_until("the connection to be closed", lambda: not sftp.connections)
+
+
+def test_a_closed_node_has_no_connection_even_without_garbage_collection(sftp, tmp_path, request):
+    request.addfinalizer(gc.enable)
+    gc.disable()
+    options = {"backup_to": sftp.url("/"), "backup_log_ms": 100, "restore_if_empty": True}
+    for run in 1, 2:
+        with raftkv.Node(tmp_path / str(run), client=None, peer=f"{HOST}:{Ports.free(1).peer[0]}", **options) as node:
+            assert node.client.incr("runs") == run
+            node.client.wait_for_backup(timeout=DEADLINE_SECONDS)
+        wait_until("the connections to be closed", lambda: not sftp.connections)
 
 
 def test_a_lost_connection_fails_the_requests_of_all_threads(sftp, files):

@@ -20,11 +20,13 @@ print(node.client.incr("runs"))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("store", ["s3", "sftp"])
-def test_the_last_writes_are_uploaded_while_the_interpreter_exits(tmp_path, request, monkeypatch, store):
+@pytest.mark.parametrize(
+    ("store", "chain"), [("s3", ""), ("sftp", ""), pytest.param("s3", "simplecache::", marks=pytest.mark.exhaustive)]
+)
+def test_the_last_writes_are_uploaded_while_the_interpreter_exits(tmp_path, request, monkeypatch, store, chain):
     """Each request to S3 needs a connection and a name lookup here, as after an idle time."""
     server = request.getfixturevalue(store)
-    url = "s3://backups/app" if store == "s3" else server.url("/")
+    url = f"{chain}s3://backups/app" if store == "s3" else server.url("/")
     if store == "s3":
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://localhost:{server.server_port}")
         connector = '{"use_dns_cache": false, "force_close": true, "keepalive_timeout": null}'
