@@ -1,16 +1,27 @@
-"""Mutants of the autopilot and of graceful shutdown, which simulated clusters must catch."""
+"""Mutants of the autopilot, of temporary members and of graceful shutdown."""
 
 from __future__ import annotations
+
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
+from raftkv.codec.attendance import MemberKind
+from raftkv.membership.attendance import Attendance
 from raftkv.membership.autopilot import Autopilot, AutopilotPolicy
+from raftkv.membership.join import JoinProtocol
+from raftkv.membership.leaving import Leaving
+from raftkv.node.assembly import NodeAssembly
 from raftkv.node.shutdown import GracefulShutdown
 from raftkv.router.frontend.front_end import FrontEnd
+from raftkv.sim.checkers.leaving import LeavingChecker
+from tests.membership import test_attendance as attendance
+from tests.membership import test_temporary_members as temporary
 from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS
+from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS, VISITORS
 
 AT_MINIMUM = replace(AUTO_REMOVAL, nodes=3, spares=3)
 """The cluster has exactly the minimum number of voters."""
@@ -32,6 +43,8 @@ def the_autopilot_ignores_responses(patch: pytest.MonkeyPatch) -> None:
         return {node: replace(state, heard=node == self._replica.node) for node, state in members(self).items()}
 
     patch.setattr(Autopilot, "_members", all_silent)
+    patch.setattr(Attendance, "on_health", lambda self, node, health, now_ms: None)
+    patch.setattr(Attendance, "on_report", lambda self, node, report, now_ms: None)
 
 
 @plant("autopilot-keeps-voters", by=simulated(AT_MINIMUM, "autopilot keeps voters"))
@@ -57,3 +70,52 @@ def a_stopping_node_does_not_wait_for_requests(patch: pytest.MonkeyPatch) -> Non
 def a_stopping_leader_keeps_its_role(patch: pytest.MonkeyPatch) -> None:
     """A leader shuts down without transferring leadership."""
     patch.setattr(GracefulShutdown, "_can_transfer", lambda shutdown: False)
+
+
+@plant("leaver-has-no-vote", by=simulated(VISITORS, "leaver has no vote"))
+def a_leader_confirms_a_departure_before_it_is_committed(patch: pytest.MonkeyPatch) -> None:
+    """A closing voter is allowed to end as soon as the change has begun."""
+    grant = Leaving._grant
+    patch.setattr(Leaving, "_grant", lambda self, *asked: grant(self, *asked) or self._replica.role == "leader")
+
+
+@plant("leaver-has-no-vote", by=Checks((temporary.test_a_node_that_is_slow_to_close_is_not_promoted_again,)))
+def a_leader_promotes_a_closing_node(patch: pytest.MonkeyPatch) -> None:
+    """Every learner that has caught up is promoted."""
+    patch.setattr(NodeAssembly, "_may_promote", lambda self, node: True)
+    patch.setattr(LeavingChecker, "sends", lambda self, node, message: None)  # leave the verdict to the test
+
+
+@plant("ephemeral-voters-bounded", by=Checks((partial(temporary.test_killed_voters_do_not_pile_up, 3),)))
+def an_ephemeral_node_is_promoted_beside_a_dead_one(patch: pytest.MonkeyPatch) -> None:
+    """A promotion does not wait for the demotion of a missing voter."""
+    patch.setattr(Autopilot, "delays_promotion", lambda self, node, now_ms: False)
+
+
+@plant("reader-returns", by=Checks((temporary.test_a_silent_reader_is_removed_soon_and_returns_by_itself,)))
+def a_removed_reader_is_dismissed(patch: pytest.MonkeyPatch) -> None:
+    """A reader that returns is treated like any removed node."""
+    decide = JoinProtocol._decide
+    patch.setattr(JoinProtocol, "_decide", lambda self, node, asked: decide(self, node, replace(asked, reader=False)))
+
+
+@plant("silence-any-contact", by=Checks((attendance.test_a_leader_that_was_down_learns_that_the_member_was_back,)))
+def a_leader_trusts_only_its_own_record(patch: pytest.MonkeyPatch) -> None:
+    """The other nodes' replies are ignored."""
+    merge = Attendance.on_report
+    patch.setattr(
+        Attendance, "on_report", lambda self, node, report, now_ms: report.is_reply or merge(self, node, report, now_ms)
+    )
+
+
+@plant("silence-needs-leader", by=Checks((attendance.test_time_without_a_running_leader_does_not_count,)))
+def a_pause_of_the_leader_counts_as_silence(patch: pytest.MonkeyPatch) -> None:
+    """No gap between two evaluations is too long to count."""
+    patch.setattr("raftkv.membership.attendance.MISSING_MS", 1 << 40)
+
+
+@plant("founder-is-dialed", by=Checks((attendance.test_a_member_that_may_rely_on_being_dialed_is_never_dormant,)))
+def a_demoted_founder_is_dialed_seldom(patch: pytest.MonkeyPatch) -> None:
+    """Every member is taken for one that joined."""
+    merge = Attendance._merge
+    patch.setattr(Attendance, "_merge", lambda self, new: merge(self, replace(new, kind=MemberKind.JOINED)))
