@@ -14,6 +14,7 @@ ADDED = {
     5: ("", 0),
     6: ("", 0),
     7: ("226-228 240-242 383-389 408-408", 52),
+    8: ("172-172", 2),
 }
 """The tags that each version added, and the number of their fields. Never edit a row; begin a new version instead."""
 

@@ -20,7 +20,7 @@ def functions_in_log(directory, *options):
     """Functions, logged reads and the new commands, in a log that was never compacted."""
     with NodeProcess(directory) as node:
         node.start_alone(*options)
-        wait_until("version 7", lambda: node.status()["machine_version"] == 7)
+        wait_until("version 7", lambda: node.status()["machine_version"] >= 7)
         functions.write(node.client)
         if options:
             run("backup", "create", directory / "backup", "--server", node.client)
@@ -52,7 +52,7 @@ def interrupted_import(directory):
     reads = ("MGET a later", "LRANGE list 0 -1", "XRANGE stream - +", "FUNCTION LIST", "DBSIZE")
     with NodeProcess(directory) as node, running_redis(directory) as source:
         node.start_alone()
-        wait_until("version 7", lambda: node.status()["machine_version"] == 7)
+        wait_until("version 7", lambda: node.status()["machine_version"] >= 7)
         call(source.address, *writes)
         with importer(source.address, node.client):
             source.call("SET", "later", 2)
@@ -62,8 +62,9 @@ def interrupted_import(directory):
     return {"replies": replies}
 
 
+VERSION_7_WRITERS = (functions_in_log, functions_in_snapshot, typed_snapshot, interrupted_import, later_keys, *WRITERS)
+CONTINUOUS_WRITERS = (continuous_backup, encrypted_continuous_backup)
+
 if __name__ == "__main__":
-    added = (functions_in_log, functions_in_snapshot, typed_snapshot, interrupted_import)
-    if raftkv.__version__ == "0.8.0":
-        added = (continuous_backup, encrypted_continuous_backup, *added)
-    record(Path(sys.argv[1]), (*added, later_keys, *WRITERS))
+    added = CONTINUOUS_WRITERS if raftkv.__version__ == "0.8.0" else ()
+    record(Path(sys.argv[1]), (*added, *VERSION_7_WRITERS))
