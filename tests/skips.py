@@ -29,7 +29,7 @@ OTHER_STEPS = {
 ACCEPTED = (
     # Programs that `.ci/run` does not install.
     "Chromium", "envoy", "etcd's benchmark", "etcdctl", "haproxy", "localedef", "OpenSSH",
-    "systemd is not", "zookeeper",
+    "needs PostgreSQL", "systemd is not", "zookeeper",
     # What depends on the machine, its Python or the user.
     "needs root", "permission to create namespaces", "no IPv6", "inode generations", "file that cannot be read",
     "does not count what a process reads", "this Python ", "other builds sample strings",
