@@ -6,6 +6,7 @@ loses entries if their replies arrive in another order.
 
 from __future__ import annotations
 
+import socket
 import stat
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -26,7 +27,11 @@ class SftpDirectory(RemoteDirectory):
 
     def disconnect(self) -> None:
         """Close the connection. Requests in other threads then fail."""
-        self._system.ftp.get_channel().get_transport().close()
+        transport = self._system.ftp.get_channel().get_transport()
+        if isinstance(transport.sock, socket.socket):
+            with suppress(OSError):  # paramiko's thread would keep it open for 0.1 s, beside its replacement
+                transport.sock.shutdown(socket.SHUT_RDWR)
+        transport.close()
 
     def _send(self, command: int, *arguments: object) -> Request:
         return Request(self._system.ftp, command, *arguments)
