@@ -11,7 +11,7 @@ from raftkv.kv.commands import hashes
 from raftkv.objects.machine import loading, outcomes
 from raftkv.objects.machine.hidden_state import HiddenState
 from raftkv.objects.machine.journal import EntryId, Journal
-from raftkv.objects.syncobj import admin_protocol, state
+from raftkv.objects.syncobj import admin_protocol, passwords, state
 from raftkv.objects.syncobj.signed_pickle import Signer, unpickle
 from raftkv.objects.values import unknown_fields
 from raftkv.objects.write_coalescing import WriteCoalescer
@@ -19,7 +19,7 @@ from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import test_leaderless, test_read_cache, test_unknown_fields, test_write_coalescing
 from tests.objects.machine import test_class_changes, test_journal_follower, test_restored_types
-from tests.objects.syncobj import test_admin_protocol, test_positions, test_signed_pickle
+from tests.objects.syncobj import test_admin_protocol, test_passwords, test_positions, test_signed_pickle
 
 
 @plant("journal-retention", by=Checks((test_journal_follower.test_records_after_a_snapshot_are_kept,), r"\[b'early'\]"))
@@ -31,6 +31,30 @@ def a_checkpoint_trims_unsaved_records(patch: pytest.MonkeyPatch) -> None:
 
 def _end(journal: Journal, place: EntryId) -> EntryId:
     return max(place, journal.last(10))
+
+
+@plant(
+    "journal-retention",
+    by=Checks((test_passwords.test_only_well_formed_entries_count_as_another_passwords_state,), "went unnoticed"),
+)
+def another_passwords_state_is_skipped(patch: pytest.MonkeyPatch) -> None:
+    """An object with the wrong password starts empty, and its first snapshot replaces the state."""
+    patch.setattr(passwords, "holds_records", lambda data: False)
+
+
+_CONDITIONAL = Checks((test_passwords.test_conditional_writes_never_pass_an_unseen_entry,), "was overwritten")
+
+
+@plant("journal-retention", by=_CONDITIONAL)
+def an_import_is_unconditional(patch: pytest.MonkeyPatch) -> None:
+    """An import is appended although a call has changed the state."""
+    patch.setattr(Journal, "append_after", lambda journal, place, *rest: bool(journal.append(*rest)))
+
+
+@plant("journal-retention", by=_CONDITIONAL)
+def a_change_of_password_leaves_later_entries(patch: pytest.MonkeyPatch) -> None:
+    """The newly signed snapshot is an ordinary one, which entries of the previous password may follow."""
+    patch.setattr(Journal, "replace_all", Journal.save)
 
 
 @plant("no-unpickling", by=Checks((test_admin_protocol.test_only_words_are_read,), "DID NOT RAISE"))
