@@ -95,8 +95,9 @@ def make_plan(status: ClusterStatus, steps: Sequence[tuple[str, str]]) -> Plan:
     phases.append(_phase("after it", after, alive))
     if joined:
         voting = {member for member in joined if member not in after.standbys}
+        others = tuple(name for name in after.learners if name not in voting)
         caught_up = Configuration(
-            after.members, tuple(sorted({*after.voters, *voting})), learners=after.standbys, standbys=after.standbys
+            after.members, tuple(sorted({*after.voters, *voting})), learners=others, standbys=after.standbys
         )
         phases.append(_phase("when new nodes have caught up", caught_up, alive | joined))
     return Plan([f"{verb} {argument}" for verb, argument in steps], phases, _warnings(status, now, phases, steps))
