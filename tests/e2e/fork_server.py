@@ -2,11 +2,14 @@
 
 Requests and replies are lines of JSON on standard input and output. A child is reaped only on request, so its process
 id stays valid until the client has seen its exit code.
+
+Its optional argument is a Python file, whose `main` the children run instead.
 """
 
 import gc
 import json
 import os
+import runpy
 import sys
 
 from raftkv.server.process.signals import block_stop_signals
@@ -57,8 +60,9 @@ def become(request, standard_input):
 
 if __name__ == "__main__":
     import_server()
+    program = runpy.run_path(sys.argv[1])["main"] if sys.argv[1:] else main
     reading, writing = os.pipe()  # the children's input ends with this process, and they stop
     forked = serve()
     os.close(writing)
     become(forked, reading)
-    main()
+    program()

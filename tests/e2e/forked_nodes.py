@@ -24,11 +24,13 @@ _POLL_SECONDS = 0.005
 
 
 class ForkServer:
-    """A running `fork_server`. Any thread may use it."""
+    """A running `fork_server`. Any thread may use it. `options` are for `subprocess.Popen`."""
 
-    def __init__(self) -> None:
-        command = [sys.executable, "-P", Path(__file__).with_name("fork_server.py")]
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+    def __init__(self, *program: Path, python: str = sys.executable, **options) -> None:
+        command = [python, "-P", Path(__file__).with_name("fork_server.py"), *program]
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True, **options
+        )
         self._lock, self._numbers = threading.Lock(), itertools.count()
 
     def ask(self, **request: object) -> int | None:
@@ -48,7 +50,7 @@ class ForkServer:
             self._process.kill()
 
 
-class _Child:
+class Child:
     """The part of `subprocess.Popen` that `NodeProcess` uses, for a child of a fork server."""
 
     stdout = None
@@ -85,7 +87,7 @@ class _Child:
 
 
 class _ForkedNode(NodeProcess):
-    def __init__(self, spec: NodeSpec, child: _Child) -> None:
+    def __init__(self, spec: NodeSpec, child: Child) -> None:
         self.spec, self._process = spec, child
 
 
@@ -103,7 +105,7 @@ def start_node(nodes: Nodes, name: str) -> NodeProcess:
     output.parent.mkdir(parents=True, exist_ok=True)
     output.touch()
     arguments = [*map(str, command[len(_PROGRAM) :]), STOP_WITH_PARENT]
-    nodes.running[name] = _ForkedNode(spec, _Child(_servers[name], arguments, output))
+    nodes.running[name] = _ForkedNode(spec, Child(_servers[name], arguments, output))
     return nodes.running[name]
 
 

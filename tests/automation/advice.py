@@ -1,0 +1,28 @@
+"""The advice that the operator understands, as patterns. Some wordings are those of release 0.9.0."""
+
+import re
+
+RUN_FIRST = r"no client port; run `(.*?)`"
+OPEN_PORT = r"restart a voter with client="
+MEMBER_COMMAND = r"raftkv member (replace|remove) ([\w.-]*\w)"
+JOIN = r"restart (\S+) with (?:--)?join[ =]\W?([\d.]+:\d+)"
+NO_CONTACT = r"^cluster_not_found|^node_cannot_run.*initial.cluster.state"
+OWN_SETTINGS = r"[Tt]o keep its data, start"
+CHOOSE = r"Choose the cluster to keep|or move that directory away"
+RECOVER = r"raftkv recover"
+
+EMPTY_THIS = r"To rejoin, |move this node's data directory away|empty it to join|to join the cluster of \S+, empty"
+EMPTY_JOINER = r"node (\S+) belongs to cluster \w+; node (\S+) to .*? empty the directory of the one that is to join"
+
+TWO_CLUSTERS = (
+    r"founded separately|member of another cluster|set up for another cluster|recovered the cluster separately"
+)
+HOLDINGS = r"\bholds\b"
+
+
+def discarded(fleet, host, text):
+    """Return the hosts whose directories the message `text` of `host` says to empty, without leaving a choice."""
+    if re.search(EMPTY_THIS, text):
+        return [host]
+    named = [fleet.named(name) for pair in re.findall(EMPTY_JOINER, text) for name in pair]
+    return [one for one in named if one and "join" in one.settings]

@@ -1,0 +1,20 @@
+"""Scripts that have shown a bug. They wait for states, so they reach the same situation on any machine."""
+
+_THREE = "install n1; install n2; install n3"
+_GROWN = f"{_THREE}; found n1; start n2 n3; until voter n2 n3; write"
+
+SCENARIOS = {
+    "newcomers-list-a-lone-node": f"{_THREE}; found n1; render n1 n2 n3; start n2 n3; until refused n2 n3; settle; repair",
+    "programs-come-and-go": "install n1; install n2 embedded ephemeral portless; found n1; "
+    "start n2; until voter n2; repair; close n2; settle; repair",
+    "wiped-node-is-removed": f"{_GROWN}; wipe n3; start n3; until not_admitted n3; member remove n3; until stopped n3",
+    "founder-and-joiner-are-wiped": f"{_GROWN}; kill n3; wipe n1 n2; start n1 n2; until following n2; start n3; "
+    "until refused n3; settle; repair",
+    "majority-is-wiped": f"{_THREE}; found n1 n2 n3; wipe n2 n3; start n2 n3; settle; repair",
+    "only-a-standby-has-data": f"{_THREE}; found n1 n2; standby n3; start n3; until standby n3; write; wipe n1 n2; "
+    "start n1 n2; settle; repair",
+    "members-have-no-client-port": "install n1; install n2 embedded portless; install n3 embedded portless; "
+    "found n1 n2 n3; lead n2; member demote n3; member remove n3; repair",
+    "replace-is-repeated": f"{_THREE}; found n1 n2 n3; wipe n3; start n3; repair; member replace n3",
+    "wiped-node-has-a-rewritten-list": f"{_GROWN}; render n1 n2 n3; wipe n3; start n3; settle; repair",
+}
