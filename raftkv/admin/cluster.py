@@ -160,10 +160,21 @@ class Admin:
             Unavailable: The cluster has no leader, or it was not found, or it has no client port.
             ReplyError, InvalidSettings, Unreachable: As for `status`.
         """
-        status = self._ask_leader(self.status())
-        if not is_client_port(status.node(status.leader or "").client):
-            raise Unavailable(f"the leader {status.leader} has no client port; {self._transfer_advice(status)}")
-        return status
+        deadline = time.monotonic() + LEADER_TIMEOUT_S
+        while (status := self.status()).leader is not None:
+            address = status.node(status.leader).client
+            if address is not None:
+                if not is_client_port(address):
+                    raise Unavailable(f"the leader {status.leader} has no client port; {self._transfer_advice(status)}")
+                from_leader = self.at(address).status()
+                if from_leader.leader == status.leader:
+                    return from_leader
+            if time.monotonic() >= deadline:
+                raise Unavailable(
+                    f"the leader {status.leader} is not connected to the node that was asked; {self.status_advice()}"
+                )
+            time.sleep(POLL_S)
+        raise Unavailable(f"the cluster has no leader at present; {self.status_advice()}")
 
     def _transfer_advice(self, status: ClusterStatus) -> str:
         """Return how to get a leader that has a client port."""
@@ -176,7 +187,14 @@ class Admin:
 
     def _status_after_change(self) -> ClusterStatus:
         """Like `leader_status`, but a node speaks for a leader that has no client port."""
-        return self._ask_leader(self.status())
+        try:
+            return self.leader_status()
+        except Unavailable:
+            status = self.status()
+            address = status.leader and status.node(status.leader).client
+            if not address or is_client_port(address):
+                raise
+            return status
 
     def _status_before_stop(self) -> ClusterStatus:
         """Like `status`, while the last nodes with a client port are being removed. Raises `Uncertain` once they stop."""
@@ -187,25 +205,6 @@ class Admin:
                 "the last node with a client port has stopped, as it does once it is removed; `node.status()` in a "
                 "remaining program shows the members"
             ) from error
-
-    def _ask_leader(self, status: ClusterStatus) -> ClusterStatus:
-        """Return the status of the leader that `status` names, or another node's if the leader has no client port."""
-        deadline = time.monotonic() + LEADER_TIMEOUT_S
-        while status.leader is not None:
-            address = status.node(status.leader).client
-            if address is not None:
-                if not is_client_port(address):
-                    return status
-                from_leader = self.at(address).status()
-                if from_leader.leader == status.leader:
-                    return from_leader
-            if time.monotonic() >= deadline:
-                raise Unavailable(
-                    f"the leader {status.leader} is not connected to the node that was asked; {self.status_advice()}"
-                )
-            time.sleep(POLL_S)
-            status = self.status()
-        raise Unavailable(f"the cluster has no leader at present; {self.status_advice()}")
 
     def best_status(self, *, timeout_s: float = 10.0) -> tuple[ClusterStatus, Admin]:
         """Return the leader's own status and the leader if it answers, or else `status` and these nodes.
