@@ -11,7 +11,7 @@ OWN_SETTINGS = r"[Tt]o keep its data, start"
 CHOOSE = r"Choose the cluster to keep|or move that directory away"
 RECOVER = r"raftkv recover"
 
-EMPTY_THIS = r"To rejoin, |move this node's data directory away|empty it to join|to join the cluster of \S+, empty"
+EMPTY_THIS = r"To rejoin, |To bring it back, |move this node's data directory away|empty it to join|to join the cluster of \S+, empty"
 EMPTY_JOINER = r"node (\S+) belongs to cluster \w+; node (\S+) to .*? empty the directory of the one that is to join"
 
 TWO_CLUSTERS = (

@@ -1,12 +1,13 @@
 """The programs that the operator runs. They also run on older releases, so they import nothing from the tests.
 
     programs.py embedded JSON     a `raftkv.Node` with these arguments
-    programs.py syncobj JSON      a replicated set; HTTP GET /KEY at `admin` adds a key, and GET / lists them
+    programs.py syncobj JSON      a replicated set; HTTP GET /KEY at `admin` adds a key, and lists them all
     programs.py reader JSON       a read-only node, which prints that set and ends
 
 A program logs as `raftkv node` does, and exits when its node has stopped.
 """
 
+import gc
 import json
 import os
 import pkgutil
@@ -122,5 +123,6 @@ if mutant := os.environ.get("OPERATOR_MUTANT"):
     import pytest
 
     pkgutil.resolve_name(mutant)(pytest.MonkeyPatch())
+gc.freeze()  # or each forked command would copy and collect all of this as it ends
 if __name__ == "__main__":
     main()

@@ -89,5 +89,5 @@ class Shell:
     def run(self, *words):
         self.record(self.installation.line(*words) + " < /dev/null")
         outcome = self.query(*words)
-        self.comment(f"  exit code {outcome.code}: {outcome.text[-400:]}")
+        self.comment(f"  exit code {outcome.code}: {outcome.text[:300]}")
         return outcome

@@ -170,6 +170,8 @@ class Operator:
 
     def _is_at_rest(self):
         fleet = self._fleet
+        if not fleet.has_majority(host for host in fleet if host.process):
+            return not any(host.leader for host in fleet.answering())
         rows = [host.leader and host.copy.ours and fleet.member(host.name) for host in fleet if host.process]
         return fleet.serves() and not fleet.view.changing and all(row and row.membership != "learner" for row in rows)
 
