@@ -10,6 +10,7 @@ from raftkv.codec import handshake, meeting
 from raftkv.codec.handshake import Handshake
 from raftkv.codec.origin import Origin
 from raftkv.membership import join
+from raftkv.raft.membership import Membership
 from raftkv.recovery import log_repair
 from raftkv.replica.origin import SnapshotGuard
 from raftkv.server.peer_transport import PeerNetwork
@@ -215,3 +216,12 @@ def a_stopped_standbys_disk_is_forgotten(patch):
     """Wiped voters found a cluster once the standby with the only copy has stopped."""
     holder = join.Holder
     patch.setattr(join, "Holder", lambda entries, ephemeral: holder(entries, True))
+
+
+_STAYS_OUT = test_join_cluster.test_a_wiped_node_whose_name_is_removed_stays_out_until_it_is_added
+
+
+@plant("removed-node-stops", by=Checks((partial(_STAYS_OUT, ("n1", "n4"), True),)))
+def a_restart_makes_a_removed_successor_new(patch):
+    """A wiped node whose name was removed joins again after a restart."""
+    patch.setattr(Membership, "lists_only_predecessors", lambda membership, node, incarnation: False)

@@ -1,11 +1,13 @@
 """Real nodes that meet in the wrong order, or without their data, keep the data and say what to do."""
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
 from structlog.testing import capture_logs
 
+from raftkv import Node
 from raftkv.admin.diagnosis.checks import CHECKS
 from raftkv.admin.diagnosis.survey import Survey, missing_quorum
 from raftkv.codec.status import ClusterStatus
@@ -131,3 +133,18 @@ def test_a_founder_remembers_a_limited_number_of_members(site, monkeypatch):
         site.node("n2", join=site.peers["n1"], standby=True).start()
     assert load_founder_record(OsDisk(site.root / "n1")) is None
     assert serves(site.node(cluster=site.peers).start())
+
+
+def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, monkeypatch):
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 2.0)
+    founder = site.node().start()
+    with monkeypatch.context() as patch:
+        patch.setattr(Node, "_READER", True)
+        reader = site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start()
+    wipe(site, founder)
+    with capture_logs() as logs, ThreadPoolExecutor(1) as pool:
+        started = pool.submit(site.node(listens=True).start)
+        eventually(lambda: any("read-only node n2 holds" in event.get("reason", "") for event in logs))
+        assert not started.done()
+        reader.close()
+        assert serves(started.result())
