@@ -72,6 +72,7 @@ class Attendance:
         self._report_at_ms = 0
         self._led: Term = 0
         self._sent: dict[NodeId, AttendanceRecord] = {}
+        self._dormant: frozenset[NodeId] | None = None
         self._view: View | None = None
 
     # Queries.
@@ -102,16 +103,17 @@ class Attendance:
         self._follow_membership()
         if self._raft.leader is None or not self._raft.configuration.learners:
             return frozenset()
-        voting = self._raft.view.voting
-        return frozenset(
-            node
-            for node, member in self._members.items()
-            if self._clock_ms - member.heard_ms >= MISSING_MS
-            and node not in voting
-            and member.incarnation
-            and member.kind is not MemberKind.INITIAL
-            and (member.kind is not MemberKind.UNKNOWN or node not in first_known)
-        )
+        if self._dormant is None:
+            self._dormant = frozenset(
+                node
+                for node, member in self._members.items()
+                if self._clock_ms - member.heard_ms >= MISSING_MS
+                and not (node in self._raft.view.voting or self.is_connected(node))
+                and member.incarnation
+                and member.kind is not MemberKind.INITIAL
+                and (member.kind is not MemberKind.UNKNOWN or node not in first_known)
+            )
+        return self._dormant
 
     def record(self) -> AttendanceRecord:
         """Return the current record."""
@@ -136,6 +138,7 @@ class Attendance:
     def peer_connected(self, node: NodeId) -> None:
         """Handle a new connection to `node`, which may have missed reports."""
         self._sent.pop(node, None)
+        self._dormant = None
 
     def lead(self, now_ms: int, heard: Iterable[NodeId]) -> None:
         """As the leader, count the time since the last call. `heard` have recently answered the core."""
@@ -208,13 +211,14 @@ class Attendance:
             new = replace(new, heard_ms=max(old.heard_ms, new.heard_ms), kind=max(old.kind, new.kind))
         self._has_news |= old is None or new.kind != old.kind or new.heard_ms - old.heard_ms >= MISSING_MS
         self._members[new.node] = new
+        self._dormant = None
 
     def _follow_membership(self) -> None:
         """Discard what is known of former members."""
         view = self._raft.view
         if view is self._view:
             return
-        self._view, self._has_news = view, True
+        self._view, self._has_news, self._dormant = view, True, None
         self._members = {
             node: member for node, member in self._members.items() if view.incarnations.get(node) == member.incarnation
         }

@@ -484,6 +484,8 @@ class Leader:
             raft.ticks, raft.log.committed, self._committed_own_term, raft.configuration.lease_reads
         )
         for peer, progress in self.peers.items():
+            if peer in raft.dormant:
+                continue
             # Send no commit index outside REPLICATE: after a reconnect the peer may be a different node with the same
             # name, whose log has not been matched yet.
             commit = min(raft.log.committed, progress.match) if progress.state is REPLICATE else 0
@@ -581,6 +583,8 @@ class Leader:
         self.has_output = False
         last = self._raft.log.last
         for peer, progress in self.peers.items():
+            if progress.probe_sent and progress.state is PROBE:  # as for every dead member, at every write
+                continue
             if progress.next <= last or progress.state is PROBE or progress.commit_sent < progress.awaited:
                 self._replicate(peer, progress)
 

@@ -76,7 +76,7 @@ class Raft:
         "__dict__", "_after_persist", "_dirty", "_disk", "_durable_term", "_elections", "_emitted_for_apply",
         "_fetched_page", "_fetches", "_fetching", "_hard_state", "_messages", "_number", "_promised_until", "_reads",
         "_reported", "_role", "_snapshot_ready_number", "_uncertain_term", "_vote", "_vote_incarnation", "adaptive",
-        "cluster_exists", "config", "dropped", "incarnation", "last_led", "last_refusal", "log", "may_promote",
+        "cluster_exists", "config", "dormant", "dropped", "incarnation", "last_led", "last_refusal", "log", "may_promote",
         "membership", "node", "pre_vote_round", "quarantined", "restored", "rng", "snapshot", "term", "ticks",
         "uncertain_through",
     )  # fmt: skip
@@ -112,6 +112,8 @@ class Raft:
         self.cluster_exists = False
         """Whether a peer has reported that the cluster has formed. If so, this node never votes for an empty log, even
         if its own log is empty too."""
+        self.dormant: frozenset[NodeId] = frozenset()
+        """Learners that have not been connected for a while, so that it is no use preparing heartbeats for them."""
         self.may_promote: Callable[[NodeId], bool] = lambda node: True
         """Returns whether this node, as the leader, may now promote a learner that has caught up."""
         self.last_led = 0

@@ -173,9 +173,10 @@ class OldCopyGuard:
             if memory is not None and memory.incarnation == progress.incarnation and index > memory.index:
                 self._peers[node] = replace(memory, index=index)
         self._save_later()
-        return HistoryReport(
-            raft.incarnation, self._saved.starts, self._index, tuple(self._peers.values()), self.waiting
-        )
+        peers = tuple(
+            [memory for node, memory in self._peers.items() if node not in raft.dormant]
+        )  # each reads its own
+        return HistoryReport(raft.incarnation, self._saved.starts, self._index, peers, self.waiting)
 
     def heard(self, node: NodeId, report: HistoryReport | None) -> None:
         """Process the report in a `Health` message from `node`. Releases of format version 1 send none."""
@@ -254,7 +255,8 @@ class OldCopyGuard:
     # Saving.
 
     def _history(self) -> History:
-        self._peers = {node: memory for node, memory in self._peers.items() if self._raft.view.member(node) is not None}
+        for node in self._peers.keys() - self._raft.view.incarnations.keys():
+            del self._peers[node]
         return History(
             self._starts,
             self._index,

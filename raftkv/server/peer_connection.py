@@ -8,28 +8,30 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, cast
+from collections.abc import Callable
+from typing import Protocol, cast
+
+from msgspec import Struct
 
 from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Payload
-from raftkv.codec.group_messages import decode_group_message
+from raftkv.codec.group_messages import GroupMessage, decode_group_message
 from raftkv.codec.handshake import (
     KIND_GROUP_MESSAGE,
     KIND_MESSAGE,
     MAX_HANDSHAKE_BYTES,
+    Handshake,
     Hello,
 )
 from raftkv.codec.peer_messages import PeerMessage, Publish, SnapshotOffer, decode_message, encode_message, stream_of
 from raftkv.errors import ProtocolError
+from raftkv.events import EventLogger
 from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.server.settings import Address
 from raftkv.server.sockets import keep_alive, limit_unsent_bytes
+from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
-
-if TYPE_CHECKING:
-    from raftkv.server.peer_link import Link
-    from raftkv.server.peer_transport import PeerNetwork
 
 CONNECT_SECONDS = 2.0
 HANDSHAKE_SECONDS = 3.0
@@ -53,13 +55,67 @@ SILENCE_SECONDS = 5
 """TCP closes a connection whose other end has acknowledged nothing for this long."""
 
 
+class NodeInfo(Struct, frozen=True, kw_only=True):
+    """This node's fields in a handshake. `boot` grows with each start; see `codec.handshake.Hello`."""
+
+    cluster_id: bytes
+    node: NodeId
+    incarnation: Incarnation
+    boot: int
+    client_address: str
+    peer_address: str
+    group: int = 0
+    cluster_name: str = ""
+    epoch: int = 0
+    first_cluster_id: bytes = b""
+    sentinel_address: str = ""
+    spares_leader: bool = False
+    is_initial_member: bool = False
+    is_ephemeral: bool = False
+    is_reader: bool = False
+
+
+class LinkEvents(Protocol):
+    """What a connection reports to its `peer_link.Link`."""
+
+    node: NodeId
+    waits_for_reader: bool
+
+    def outgoing_opened(self, connection: Connection, hello: Hello) -> None: ...
+    def incoming_opened(self, connection: Connection, hello: Hello) -> None: ...
+    def lost(self, connection: Connection) -> None: ...
+
+
+class ConnectionOwner(Protocol):
+    """What a connection needs of `peer_transport.PeerNetwork`, which documents these members."""
+
+    info: NodeInfo
+    tls: NodeTls | None
+    events: EventLogger
+    from_groups: dict[Incoming, None]
+    on_message: Callable[[NodeId, PeerMessage], None]
+    on_group_message: Callable[[GroupMessage], None]
+
+    def handshake(self, dialed: NodeId | None) -> Handshake: ...
+    def group_handshake(self) -> Handshake: ...
+    def handshake_started(self, connection: Incoming) -> None: ...
+    def handshake_ended(self, connection: Incoming) -> None: ...
+    def objection(self, hello: Hello) -> str | None: ...
+    def refused(self, connection: Connection, reason: str) -> None: ...
+    def misdirected(self, connection: Connection, hello: Hello) -> None: ...
+    def met_other_epoch(self, hello: Hello) -> None: ...
+    def link(self, hello: Hello) -> LinkEvents | None: ...
+    def dial_back(self, hello: Hello) -> None: ...
+    def message_dropped(self, node: NodeId) -> None: ...
+
+
 class Connection(asyncio.Protocol):
     """What dialed and accepted connections share."""
 
     dialed: NodeId | None = None
     is_group_link = False
 
-    def __init__(self, network: PeerNetwork) -> None:
+    def __init__(self, network: ConnectionOwner) -> None:
         self.network = network
         self.transport: asyncio.Transport = cast(asyncio.Transport, None)  # set by connection_made
         self.hello: Hello | None = None
@@ -240,7 +296,7 @@ class Connection(asyncio.Protocol):
 class Dialed(Connection):
     """A connection that this node dials."""
 
-    def __init__(self, network: PeerNetwork) -> None:
+    def __init__(self, network: ConnectionOwner) -> None:
         super().__init__(network)
         self.done = asyncio.Event()
 
@@ -268,7 +324,7 @@ class Dialed(Connection):
 class Outgoing(Dialed):
     """Carries the messages to `link.node`."""
 
-    def __init__(self, network: PeerNetwork, link: Link) -> None:
+    def __init__(self, network: ConnectionOwner, link: LinkEvents) -> None:
         self.dialed = link.node
         super().__init__(network)
         self._link = link
@@ -292,7 +348,7 @@ class Outgoing(Dialed):
 class Incoming(Connection):
     """A connection that a peer dialed. It carries that peer's messages."""
 
-    _link: Link | None = None
+    _link: LinkEvents | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)

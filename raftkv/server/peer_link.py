@@ -4,24 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Protocol
 
 from raftkv.codec.handshake import (
     Hello,
 )
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Incarnation, NodeId
-from raftkv.server.peer_connection import SILENCE_SECONDS, Connection, Outgoing
+from raftkv.server.peer_connection import SILENCE_SECONDS, Connection, ConnectionOwner, Outgoing
 from raftkv.server.settings import Address
-
-if TYPE_CHECKING:
-    from raftkv.server.peer_transport import PeerNetwork
 
 FIRST_RETRY_SECONDS = 0.02
 LAST_RETRY_SECONDS = 0.25
 """The redial delay doubles from the first value to this one. It is cut short when the peer dials this node."""
-SELDOM_RETRY_SECONDS = 10.0
+SELDOM_RETRY_SECONDS = 30.0
 """Its limit for the peers that were passed to `PeerNetwork.dial_seldom`."""
 QUIET_SECONDS = 3.0
 """How long a new member without a vote may be unreachable before that is logged. It may be a reader that is about to
@@ -29,6 +28,19 @@ dial, or a former member in a log that this node is replaying."""
 
 LINGER_SECONDS = 0.5
 """How long a stopping node waits for its queued messages to leave."""
+
+
+class LinkOwner(ConnectionOwner, Protocol):
+    """What a link needs of `peer_transport.PeerNetwork`, which documents these members."""
+
+    rng: random.Random
+    is_voter: Callable[[NodeId], bool]
+    on_dialed: Callable[[NodeId], None]
+    on_connected: Callable[[NodeId, Hello], None]
+    on_disconnected: Callable[[NodeId], None]
+
+    def may_back_off(self, node: NodeId) -> bool: ...
+    def guest_left(self, link: Link) -> None: ...
 
 
 class Link:
@@ -39,7 +51,7 @@ class Link:
     """
 
     def __init__(
-        self, network: PeerNetwork, node: NodeId, address: Address, incarnation: Incarnation, guest: bool
+        self, network: LinkOwner, node: NodeId, address: Address, incarnation: Incarnation, guest: bool
     ) -> None:
         self.node = node
         self.address = address
@@ -183,9 +195,8 @@ class Link:
 
     @property
     def _longest_pause_s(self) -> float:
-        is_running = self.incoming is not None or self.node in self._network.other_foundings.recent()
         may_found = self.hello is not None and self.hello.is_initial_member  # older releases state it only here
-        backs_off = self.node in self._network.seldom and not is_running and not may_found
+        backs_off = self._network.may_back_off(self.node) and self.incoming is None and not may_found
         return SELDOM_RETRY_SECONDS if backs_off else LAST_RETRY_SECONDS
 
     async def _use_connection(self, address: Address) -> Outgoing:

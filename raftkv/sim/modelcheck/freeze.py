@@ -60,6 +60,7 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Raft: {
         "config": lambda: CONFIG,
         "rng": lambda: EARLIEST,
+        "dormant": frozenset,
         "dropped": Counter,
         "may_promote": lambda: lambda node: True,
         "_dirty": lambda: True,
