@@ -135,6 +135,7 @@ class JoinProtocol:
         """The peers whose data shows that a cluster exists."""
         self.knows_leader: dict[NodeId, bool] = {}
         """Whether each connected peer knew a leader when it last answered an announcement."""
+        # Only the log at the start is evidence: a leader also sends entries to a name that it has just removed.
         self._awaited_replacement = replica.raft.membership.lists_only_predecessors(replica.node, member.incarnation)
         """Whether this node has run under the name of a member with another data directory."""
         self._successors: dict[NodeId, Incarnation] = {}
@@ -278,6 +279,9 @@ class JoinProtocol:
     def on_health(self, sender: NodeId, health: Health) -> None:
         """Track whether any peer, member or not, has a committed entry. A peer that has since lost its data no longer
         counts."""
+        raft = self._replica.raft
+        if raft.role is Role.LEADER and health.incarnation and not raft.view.knows(sender, health.incarnation):
+            self._successors[sender] = health.incarnation  # it may be removed before it has announced itself here
         if not health.committed:
             self.holders.pop(sender, None)
         elif (holder := self.holders.get(sender)) is not None and holder.lost_ms is None:
@@ -318,7 +322,8 @@ class JoinProtocol:
         known = raft.view.member(node)
         is_other = known is not None and known.incarnation not in (0, announce.incarnation)
         named = raft.membership.last_including(node, announce.incarnation, raft.committed) > 0
-        was_member = announce.member or named or self._successors.get(node) == announce.incarnation
+        has_waited = self._successors.get(node) == announce.incarnation and not announce.succeeds
+        was_member = announce.member or named or has_waited
         # A joining node that claims past membership may mean the entry that was added before it had an incarnation.
         was_replaced = is_other and (named or (announce.member and not announce.joins))
         if was_replaced or (known is None and not announce.reader and (was_member or not announce.joins)):

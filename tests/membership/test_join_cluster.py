@@ -216,6 +216,17 @@ def test_a_wiped_node_whose_name_is_removed_stays_out_until_it_is_added(restarte
     assert "n4" in town.roles[0]
 
 
+def test_a_wiped_node_that_is_removed_before_it_announces_itself_stays_out() -> None:
+    town = Town()
+    town.change(Change(joining=(Member("n4", 333, "n4:1"),)))
+    town.network.stabilize()
+    town.admissions["n1"].on_health("n4", Health((), 0, 0, None, "", incarnation=444))
+    town.change(Change(removed=("n4",)))
+    town.network.stabilize()
+    town.talk(2)
+    assert town.dismissed
+
+
 def test_an_empty_node_joins_under_a_name_that_was_removed_before_it_started() -> None:
     town = Town()
     for change in Change(joining=(Member("n4", 333, "n4:1"),)), Change(removed=("n4",)):
