@@ -46,15 +46,15 @@ def test_an_idle_leader_tries_to_replace_no_member(pair, monkeypatch, caplog):
     assert "admin_command" not in caplog.text
 
 
-def test_a_removed_node_is_not_ready_and_its_advice_brings_it_back(pair, start, tmp_path):
+def test_a_removed_node_is_not_ready_and_its_advice_brings_it_back(pair, start):
     first, second = pair
     assert outcome_of(first.removeNodeFromCluster, second) == FAIL_REASON.SUCCESS
     wait_until("it is not ready", lambda: not second.isReady(), SECONDS)
-    with pytest.raises(SyncObjException, match=r"removed.*1\.raftkv"):
+    with pytest.raises(SyncObjException, match="removed.*restart"):
         second.add(sync=True, timeout=SECONDS)
-    second.destroy_synchronous()
-    shutil.rmtree(tmp_path / "1.raftkv")
     assert outcome_of(first.addNodeToCluster, second) == FAIL_REASON.SUCCESS
+    assert not second.isReady()
+    second.destroy_synchronous()
     assert start(1).add(sync=True, timeout=SECONDS) == 3
     wait_until("it votes", lambda: all_vote(first, 2), SECONDS)
 
