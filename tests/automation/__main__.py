@@ -35,7 +35,10 @@ def _install(stack, source):
 @click.option("--verbose", is_flag=True, help="Also print the commands of the runs that pass.")
 def main(first, seeds, syncobj, script, on, beside, deadline, verbose):
     """Operate real nodes at random. A failed run prints its commands, and keeps its logs."""
-    scripts = {text[:40]: SCENARIOS.get(text, text) for text in script} or {
+    scripts = {
+        text if text in SCENARIOS else f"script {number}": SCENARIOS.get(text, text)
+        for number, text in enumerate(script, 1)
+    } or {
         f"seed {seed}": draw_script(seed, syncobj=syncobj, mixed=bool(beside)) for seed in range(first, first + seeds)
     }
     failed = []

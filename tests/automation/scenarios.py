@@ -8,6 +8,8 @@ SCENARIOS = {
     "programs-come-and-go": "install n1; install n2 embedded ephemeral portless; found n1; "
     "start n2; until voter n2; repair; close n2; settle; repair",
     "wiped-node-is-removed": f"{_GROWN}; wipe n3; start n3; until not_admitted n3; member remove n3; until stopped n3",
+    "wiped-node-is-removed-before-it-asks-the-leader": f"{_THREE}; found n1 n2 n3; lead n2; join n3; wipe n3; start n3; "
+    "until not_admitted n3; member remove n3; until stopped n3",
     "founder-and-joiner-are-wiped": f"{_GROWN}; kill n3; wipe n1 n2; start n1 n2; until following n2; start n3; "
     "until refused n3; settle; repair",
     "majority-is-wiped": f"{_THREE}; found n1 n2 n3; wipe n2 n3; start n2 n3; settle; repair",
