@@ -138,7 +138,7 @@ def deploys(directory: Path, recorder: Recorder, *, rounds: int) -> None:
 
 
 def _replace(old: _Instance, new: _Instance, fault: signal.Signals | None = None) -> float:
-    """Return the seconds between the last write of `old` and the first of `new`."""
+    """Return the seconds from the start of the last write of `old`, whose reply may wait for `new`, to the first of `new`."""
     if fault is not None:
         old.servers.signal(old.node, fault)
     new.wait_until_it_writes()
@@ -146,7 +146,7 @@ def _replace(old: _Instance, new: _Instance, fault: signal.Signals | None = None
         old.servers.signal(old.node, signal.SIGCONT)
     old.wait_until_it_stops()
     old.end()
-    return min(new.acknowledged_s.values()) - max(old.acknowledged_s.values())
+    return min(new.acknowledged_s.values()) - sorted(old.acknowledged_s.values())[-2]
 
 
 def pause(directory: Path, recorder: Recorder, *, keys: int, runs: int) -> None:
