@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from raftkv.backup.archive import no_progress
 from raftkv.backup.location import locate
+from raftkv.continuous import takeover
 from raftkv.continuous.automatic import find_newest
-from raftkv.continuous.claims import check_claim, list_claims
+from raftkv.continuous.claims import check_claim, claim_above, list_claims, write_claim
 from raftkv.continuous.replay import header_of
+from raftkv.continuous.successor import find_successor
 from raftkv.continuous.takeover import Takeover
 from raftkv.errors import BackupError, Fenced
 from tests.continuous.model import Claimant
@@ -79,3 +81,33 @@ def test_the_recording_with_claims_is_restored():
     fenced = replay.catalog.logs[ancestor.log]
     assert fenced.has_grown_since(ancestor)
     assert fenced.read(fenced.newest()).claim == ancestor.fence < replay.log.claim()
+
+
+def test_a_successor_without_a_piece_does_not_count():
+    """Its full backup may yet fail its verification, or a third instance may have missed it."""
+    old = Claimant()
+    take_over(old.bucket)
+    assert find_successor(old.bucket.root, old.claim, old.log, ()) is None
+
+
+def test_a_successor_that_continues_another_log_says_nothing_about_the_writes():
+    old = Claimant()
+    Claimant(old.bucket)
+    assert find_successor(old.bucket.root, old.claim, old.log, ()).restored is None
+
+
+def test_a_fenced_start_waits_until_the_other_instance_serves(monkeypatch):
+    old, later = Claimant(), []
+    write_claim(old.bucket.root, claim_above(old.claim))
+    monkeypatch.setattr(
+        takeover, "time", Mock(monotonic=lambda: len(later), sleep=lambda _: later.append(Claimant(old.bucket)))
+    )
+    Takeover(old.bucket.root, None, "raftkv", Mock(), Mock(), old.claim).wait_for_successor(5)
+    assert len(later) == 1
+
+
+def test_a_directory_is_not_continued_under_the_claim_of_an_unfinished_start():
+    old = Claimant()
+    assert takeover.may_continue(old.bucket.root, old.log, old.claim)
+    take_over(old.bucket, held=old.claim)
+    assert not takeover.may_continue(old.bucket.root, old.log, list_claims(old.bucket.root)[-1])

@@ -139,8 +139,10 @@ class Deploys(Life):
             self._check(None)
             self._start_without_faults()
             self._check_lost_request()
+            self._check_slow_store()
             self._check_move()
             self._check_fencing()
+            self._check_write_in_flight()
 
     def _alive(self):
         return [instance for instance in self.instances if instance.process.is_alive and not instance.halted]
@@ -154,12 +156,25 @@ class Deploys(Life):
         self.scheduler.sleep(uploader.TIMEOUT_S)
         require(instance.uploader.confirmed >= ticket, "lost request", "a write waits for the uploader's timeout")
 
+    def _check_slow_store(self):
+        """Both copies of an upload take longer than the hedge's delay."""
+        instance = self.instances[-1]
+        with patch.object(self.store, "upload_s", 1.5):
+            self.write(instance)
+            ticket = instance.uploader.request_confirmation()
+            self.scheduler.sleep(6)
+        require(instance.uploader.confirmed >= ticket, "lost request", "a slow upload is abandoned")
+
     def _check_move(self):
         self._move(old := self.instances[-1])
         new = self.instances[-1]
         self.wait_until(lambda: new.serves, "moving", "the start of the next process")
         require(new.disk is old.disk, "moving", "the next process has restored the backup")
-        self.write(new)
+        self._write_and_wait(new)
+
+    def _write_and_wait(self, instance):
+        self.write(instance)
+        self.wait_until(lambda: instance.uploader.confirmed, "recovery", "the first write")
 
     def _move(self, instance):
         """The process that runs a shared node dies, and another one continues in its directory."""
@@ -168,6 +183,10 @@ class Deploys(Life):
             self.start(None).moves_from = instance
 
     def _deploy_under_load(self, instance):
+        if self.rng.random() < 0.5:  # often in the middle of an upload
+            self.write(instance)
+            self.scheduler.sleep(0.02)
+            self._freeze(instance)
         self._deploy(instance)
         for _ in range(12):
             self.write(instance)
@@ -178,6 +197,16 @@ class Deploys(Life):
         with patch.object(self.store, "upload_s", 0.5):
             self.wait_until(lambda: not old.process.is_alive, "fencing", "an idle predecessor")
         require(new.serves, "fencing", "a supervisor would restart the predecessor before its successor serves")
+
+    def _check_write_in_flight(self):
+        """The successor finds the last upload missing, torn or complete."""
+        self._write_and_wait(old := self.instances[-1])
+        self.write(old)
+        self.scheduler.sleep(self.rng.uniform(0, 0.05))
+        old.process.frozen_until_s = self.scheduler.now_s + 4
+        new = self.start(None)
+        self.wait_until(lambda: new.serves and not old.process.is_alive, "fencing", "a frozen predecessor")
+        self._write_and_wait(new)
 
     def _acknowledge(self, instance, name, token):
         highest = self.checker.highest_token
