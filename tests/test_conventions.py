@@ -76,6 +76,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
     "raftkv/storage/program_record.py": "its file means nothing once its processes have ended",
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
+    "raftkv/objects/syncobj/launcher.py": "it finds and reads the script that it runs",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
@@ -97,6 +98,7 @@ PICKLES_ALLOWED = {
     "tests/fs/writers.py": "it reads only what it has pickled itself",
     "tests/fs/ways_to_write.py": "it only writes pickles, to compare their bytes",
     "raftkv/objects/syncobj/signed_pickle.py": "PySyncObj's programs replicate any object; what it reads has proved to come from a member",
+    "raftkv/objects/syncobj/launcher.py": "it runs the program that its user names",
 }
 LEAVES = (ast.Name, ast.Constant, ast.expr_context)
 BROAD = {"Exception", "BaseException"}

@@ -30,7 +30,7 @@ class Keyring(Signer):
     def __init__(self, secret: bytes | None) -> None:
         super().__init__(secret)
         previous = os.environ.get(PREVIOUS_PASSWORD)
-        passwords = [] if previous is None else [os.fsencode(previous)] if previous else [None, b""]
+        passwords = [] if previous is None else [previous.encode(errors="surrogateescape")] if previous else [None, b""]
         self._previous = [Signer(secret_of(password)) for password in passwords]
         self._has_own_data = False
         self._has_other_entries = False
