@@ -176,7 +176,7 @@ def a_dial_during_the_import_is_ignored(patch):
 
 
 _TABLE = Checks((test_meeting.test_every_meeting_follows_exactly_one_row_of_the_table,))
-_NEWCOMER = test_meetings.test_an_empty_newcomer_does_not_stop_a_lone_node_and_joins_as_advised
+_NEWCOMER = test_meetings.test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised
 
 
 @plant("stray-node", by=_on_site(_NEWCOMER, match="only copy"), also={"in the table": _TABLE})

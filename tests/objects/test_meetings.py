@@ -48,13 +48,15 @@ def wipe(site, *nodes):
         shutil.rmtree(site.root / node.name)
 
 
-def test_an_empty_newcomer_does_not_stop_a_lone_node_and_joins_as_advised(site):
-    lone = site.node().start()
-    lone.client.set("key", "value")
+def test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised(site):
+    founder = site.node().start()
+    founder.client.set("key", "value")
     newcomer = site.node("n2", cluster=site.peers).start(serving=False)
-    eventually(lambda: lone._run._stopped or f"restart n2 with --join {site.peers['n1']}" in status(newcomer).waiting)
-    assert serves(lone), "an empty node has stopped the only copy"
-    lone.close()
+    eventually(
+        lambda: founder._run._stopped or f"restart n2 with --join {site.peers['n1']}" in status(newcomer).waiting
+    )
+    assert serves(founder), "an empty node has stopped the only copy"
+    founder.close()
     assert serves(site.node(restored=True, listens=True).start())
     newcomer.close()
     assert site.node("n2", join=site.peers["n1"]).start().client.get("key") == b"value"
