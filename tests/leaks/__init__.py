@@ -1,0 +1,1 @@
+"""An idle node is silent, and short visits leave nothing behind."""
