@@ -36,7 +36,7 @@ def _suits_child(protocol: str) -> bool:
 
 def child_environment() -> dict[str, str]:
     """Return the environment of a child. At exit, it includes the options that the program has given fsspec in memory."""
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    environment = dict(os.environ)
     if not threading.main_thread().is_alive():
         for protocol, options in _loaded("fsspec.config", "conf").items():
             if text := _as_json(options):

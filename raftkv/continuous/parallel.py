@@ -39,9 +39,10 @@ def in_parallel(
     pending: deque[tuple[_Item, Future[_Result]]] = deque()
 
     def work() -> None:
-        own = None
-        with suppress(Exception):  # the server may limit connections, and each file system raises its own types
+        try:
             own = location.for_thread()
+        except Exception:  # the server may limit connections; any other fault shows in the caller's own request
+            own = None
         for item, future in iter(jobs.get, None):
             if future.set_running_or_notify_cancel():
                 try:
