@@ -33,7 +33,7 @@ def test_a_child_uploads_a_piece_with_one_request_and_survives_an_error(s3):
             branch.extend(cluster.entries())
         worker.call(Open(Header(cluster.source)))
         assert Branch(worker, cluster.entries()).tip == branch.tip
-        assert worker.call(Audit(branch.tip)) == Findings("", "")
+        assert worker.call(Audit(branch.tip)) == Findings("", "", pieces=2)
         assert worker.call(Prune(None)) == []
 
 
