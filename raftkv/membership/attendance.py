@@ -97,8 +97,8 @@ class Attendance:
         """Return the missing members that need not be dialed often, because they dial when they return.
 
         A node that starts empty and without `join` learns of its cluster only by being dialed, and otherwise founds
-        another. That excludes initial members, and names that no node has taken yet. Among the members of unknown
-        kind, it excludes the `first_known`: this node's initial members, or the one through which it joined.
+        another. That excludes initial members, and names that no node has taken yet. The record may be younger than
+        the cluster, so it also excludes the `first_known`: this node's initial members, or the one through which it joined.
         """
         self._follow_membership()
         if self._raft.leader is None or not self._raft.configuration.learners:
@@ -111,7 +111,7 @@ class Attendance:
                 and not (node in self._raft.view.voting or self.is_connected(node))
                 and member.incarnation
                 and member.kind is not MemberKind.INITIAL
-                and (member.kind is not MemberKind.UNKNOWN or node not in first_known)
+                and node not in first_known
             )
         return self._dormant
 
@@ -214,14 +214,18 @@ class Attendance:
         self._dormant = None
 
     def _follow_membership(self) -> None:
-        """Discard what is known of former members."""
+        """Discard what is known of former members. An initial member's successor may return to its settings."""
         view = self._raft.view
         if view is self._view:
             return
         self._view, self._has_news, self._dormant = view, True, None
-        self._members = {
-            node: member for node, member in self._members.items() if view.incarnations.get(node) == member.incarnation
-        }
+        before, self._members = self._members, {}
+        for node, member in before.items():
+            incarnation = view.incarnations.get(node)
+            if incarnation == member.incarnation:
+                self._members[node] = member
+            elif incarnation is not None and member.kind is MemberKind.INITIAL:
+                self._members[node] = LastContact(node, incarnation, self._clock_ms, member.kind)
         for table in (self._stated, self._contact_ms, self._sent):
             for node in table.keys() - view.incarnations.keys() - {self._raft.node}:
                 if not self.is_connected(node):

@@ -5,6 +5,7 @@
   standby too.
 - The node keeps running until the change is committed, because the change may need its acknowledgements. It waits
   only briefly, and not at all without a majority or under a leader of a release before 0.10.0.
+- The successor of an initial member keeps its place. The next one may rely on being dialed, or found a second cluster.
 - A leader never promotes a node that has asked to leave.
 
 The autopilot deals with nodes that end without this. This module is pure.
@@ -39,6 +40,7 @@ class Leaving:
         request: what this node asks for as it closes, or None if it keeps its place.
         send: sends a peer message.
         health: returns the report of a connected peer, or None.
+        kind: returns how a member was started.
     """
 
     def __init__(
@@ -47,7 +49,9 @@ class Leaving:
         request: LeaveRequest | None,
         send: Callable[[NodeId, object], bool],
         health: Callable[[NodeId], Health | None],
+        kind: Callable[[NodeId], MemberKind],
     ) -> None:
+        self._kind = kind
         self._replica = replica
         self._request = request
         self._send = send
@@ -66,7 +70,7 @@ class Leaving:
 
     def poll(self, now_ms: int) -> bool:
         """Ask to leave, if this node should. Return whether it has nothing more to wait for."""
-        if self._request is None or self._is_done:
+        if self._request is None or self._is_done or self._kind(self._replica.node) is MemberKind.INITIAL:
             return True
         if self._started_ms is None:
             self._started_ms = self._ask_at_ms = now_ms
@@ -108,7 +112,7 @@ class Leaving:
 
     def on_request(self, sender: NodeId, request: LeaveRequest) -> None:
         """Handle a request, and confirm it once nothing remains to be done."""
-        if self._grant(sender, request):
+        if self._kind(sender) is not MemberKind.INITIAL and self._grant(sender, request):
             self._send(sender, LeaveResponse(request.incarnation))
 
     def _grant(self, node: NodeId, request: LeaveRequest) -> bool:

@@ -157,7 +157,7 @@ def test_a_dead_standby_is_dormant_only_under_a_leader(kind):
 def test_a_member_that_may_rely_on_being_dialed_is_never_dormant():
     for group, first_known in (
         (Group(MemberKind.INITIAL), ()),
-        (Group(MemberKind.UNKNOWN), ("n4",)),
+        (Group(), ("n4",)),
         (Group(incarnation=0), ()),
         (Group(voters=("n1", "n2", "n4")), ()),
     ):

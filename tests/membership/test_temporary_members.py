@@ -98,6 +98,19 @@ def test_voters_that_close_give_up_their_votes_until_they_start_again(leads):
         assert scene.configuration.voters == ("n1", "n2")
 
 
+def test_an_initial_member_that_once_joined_keeps_its_place():
+    """With its usual settings, it would found a second cluster unless it were dialed at once."""
+    with running(3, min_voters=1) as scene:
+        scene.run(1_500)
+        scene.nodes["n3"].kill()
+        node = scene.join("n3")
+        node.shut_down()
+        scene.run(5_000)
+        assert not node.alive
+        assert "n3" in scene.configuration.voters
+        assert not scene.leader.replica.raft.dormant
+
+
 def test_a_node_that_is_slow_to_close_is_not_promoted_again():
     with running(1) as scene:
         node = scene.join("n2")
