@@ -226,7 +226,8 @@ class Attendance:
                 self._members[node] = member
             elif incarnation is not None and member.kind is MemberKind.INITIAL:
                 self._members[node] = LastContact(node, incarnation, self._clock_ms, member.kind)
-        for table in (self._stated, self._contact_ms, self._sent):
+        self._sent.clear()  # a node that was catching up has ignored the members that it did not know
+        for table in (self._stated, self._contact_ms):
             for node in table.keys() - view.incarnations.keys() - {self._raft.node}:
                 if not self.is_connected(node):
                     del table[node]
