@@ -219,7 +219,8 @@ def test_all_queueing_of_a_call_has_one_deadline(client, monkeypatch):
 
     def read_until_the_timeout(t):
         items.using(t).get_many(range(30))
-        time.sleep(0.5)
+        end_s = time.monotonic() + 0.5
+        wait_until("the other half of the timeout has passed", lambda: time.monotonic() >= end_s)
         items.using(t).get("another")
 
     def batch(t):
