@@ -8,8 +8,9 @@
   reduce the number of live voters that may fail, because a smaller set has no larger majority.
 - A reader's grace period is short, because it joins again if it was only cut off. Releases before 0.10.0 would dismiss
   it instead, so it has the usual one while they may lead.
-- A missing ephemeral voter that joined becomes a learner, and is promoted again if it returns. No other such node is
-  promoted before that, so dead ones cannot pile up. At the minimum of voters, it keeps its vote until one waits for it.
+- A missing ephemeral voter that joined becomes a learner, and is promoted again if it returns. It may only be cut off,
+  and hold a copy that is needed later. So it keeps its vote unless the minimum of voters run with disks, or another such
+  node waits for a vote. That one is not promoted first, so dead ones cannot pile up.
 - Leadership moves only to a voter that has been healthy for `move_after_ms`: it responds, has a state and nearly the
   whole log, accepts writes, and has no slow disk. It moves if that voter has a higher priority, or if the leader's disk
   has been much slower than the fastest one for the same time. The threshold for a successor is stricter than the one
@@ -93,6 +94,7 @@ class MemberState(Struct, frozen=True):
         kind: how it was started.
         awaits_vote: it is a learner that has caught up.
         is_outdated: it runs a release before 0.10.0.
+        has_disk: it is connected, and reports a data directory.
     """
 
     votes: bool
@@ -104,6 +106,7 @@ class MemberState(Struct, frozen=True):
     kind: MemberKind = MemberKind.UNKNOWN
     awaits_vote: bool = False
     is_outdated: bool = False
+    has_disk: bool = False
 
 
 class AutopilotPolicy:
@@ -167,13 +170,18 @@ class AutopilotPolicy:
         waiting = any(state.awaits_vote and state.kind.is_temporary for state in members.values())
         readers_return = not any(state.votes and state.is_outdated for state in members.values())
         settings = self._settings
+        lasting = sum(
+            state.fit and state.has_disk and now_ms - self._heard_ms[node] < MISSING_MS
+            for node, state in members.items()
+        )
+        may_demote = (voters if waiting else lasting) >= settings.min_voters
         for node, heard_ms in sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0])):
             state, missed_ms = members[node], now_ms - heard_ms
             if missed_ms < MISSING_MS:
                 continue
             silent_ms = missed_ms if state.silent_ms is None else state.silent_ms
             reason = f"it has been silent for {silent_ms // 1000} s"
-            if state.votes and state.kind.is_temporary and voters + waiting > settings.min_voters:
+            if state.votes and state.kind.is_temporary and may_demote:
                 yield Step(DEMOTE, node, f"it is ephemeral, and has not answered for {missed_ms // 1000} s", 0)
             elif state.votes and voters <= settings.min_voters:
                 yield Step(REMOVE, node, f"{reason}, but at least {settings.min_voters} voters must remain", None)
@@ -296,6 +304,7 @@ class Autopilot:
                 kind=kind,
                 awaits_vote=counts and not (node in voters or node in standbys or health.stopping),
                 is_outdated=health.kind is MemberKind.UNKNOWN,
+                has_disk=health.kind is not MemberKind.UNKNOWN and not health.ephemeral,
             )
         return members
 

@@ -170,6 +170,20 @@ def test_a_voter_that_was_only_cut_off_votes_again():
         scene.until(lambda: "n4" in scene.configuration.voters)
 
 
+def test_voters_that_are_cut_off_keep_their_votes_if_few_nodes_have_disks():
+    with running(1) as scene:
+        nodes = [scene.join(name) for name in ("n2", "n3", "n4", "n5")]
+        for node in nodes[:2]:
+            node.pause()
+        scene.run(6_000)
+        assert len(scene.configuration.voters) == 5
+        for node in nodes[2:]:
+            node.kill()
+        for node in nodes[:2]:
+            node.resume()
+        scene.join("n4")
+
+
 def test_a_silent_reader_is_removed_soon_and_returns_by_itself():
     with running(1, remove_reader_after_ms=3_000) as scene:
         reader = scene.join("n2", MemberKind.READER, standby=True)

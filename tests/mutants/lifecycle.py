@@ -92,6 +92,18 @@ def an_ephemeral_node_is_promoted_beside_a_dead_one(patch: pytest.MonkeyPatch) -
     patch.setattr(Autopilot, "delays_promotion", lambda self, node, now_ms: False)
 
 
+@plant(
+    "autopilot-keeps-voters",
+    by=Checks((temporary.test_voters_that_are_cut_off_keep_their_votes_if_few_nodes_have_disks,)),
+)
+def ephemeral_voters_count_as_lasting(patch: pytest.MonkeyPatch) -> None:
+    """A silent ephemeral voter is demoted although the remaining ones have no disks either."""
+    members = Autopilot._members
+    patch.setattr(
+        Autopilot, "_members", lambda self: {node: replace(one, has_disk=True) for node, one in members(self).items()}
+    )
+
+
 @plant("reader-returns", by=Checks((temporary.test_a_silent_reader_is_removed_soon_and_returns_by_itself,)))
 def a_removed_reader_is_dismissed(patch: pytest.MonkeyPatch) -> None:
     """A reader that returns is treated like any removed node."""
