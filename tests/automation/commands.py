@@ -17,6 +17,7 @@ def change(fleet, verb, name):
     text = _checked_change(fleet, verb, name, host)
     if first := re.search(advice.RUN_FIRST, text):
         fleet.shell.run(*shlex.split(first[1]))
+        fleet.observe()
         _checked_change(fleet, verb, name, host)
     elif re.search(advice.OPEN_PORT, text) and (leader := fleet.leader()):
         open_port(leader)
@@ -48,8 +49,8 @@ def _checked_change(fleet, verb, name, host):
     if code == 0 and verb == "remove" and is_known:
         host.copy.removed = True
     if is_decidable and code in (0, 1) and leader is fleet.leader():
-        is_applied = rules.is_applied(fleet, verb, name)
-        if (code == 1 and is_applied and not was_applied) or (code == 0 and not is_applied and verb != "remove"):
+        is_applied, may_rejoin = rules.is_applied(fleet, verb, name), verb == "remove" and host.process
+        if (code == 1 and is_applied and not was_applied) or (code == 0 and not is_applied and not may_rejoin):
             fleet.violate(rules.EXIT_CODE, f"{what}, but the member is now {fleet.member(name)}: {text}")
     return text
 

@@ -22,7 +22,7 @@ class _Script:
     def draw(self):
         rng = self._rng
         steps = [*self._installs(), f"found {' '.join(self._used)}"]
-        moves = [self._grow, self._grow, self._restart, self._lose_data, self._lose_data, self._stop, self._render]
+        moves = [self._grow, self._grow, self._restart, self._lose_data, self._rebuild, self._stop, self._render]
         moves += [self._command, self._command, self._visit, *[self._switch] * self._mixed]
         for number in range(MOVES):
             steps += self._grow() if number == 0 else rng.choice(moves)()
@@ -32,8 +32,9 @@ class _Script:
     def _installs(self):
         rng = self._rng
         kinds, parity = ["", *rng.sample(KINDS, rng.randrange(4))], rng.randrange(2)
+        special = {"n1": KINDS[:2], "n5": KINDS[2:]}  # the first has a disk and a port, and the last is autoscaled
         for number, host in enumerate(HOSTS):
-            kind = "syncobj" if self._syncobj else rng.choice(kinds if number else KINDS[:2])
+            kind = "syncobj" if self._syncobj else rng.choice(special.get(host, kinds))
             yield f"install {host} {kind}".strip() + " other" * (self._mixed and number % 2 == parity)
 
     def _some(self):
@@ -73,6 +74,12 @@ class _Script:
         if rng.random() < 0.5:
             yield from ["settle"] * (rng.random() < 0.7) + self._member(rng.choice(("replace", "remove")), wiped[0])
 
+    def _rebuild(self):
+        """One node of a healthy cluster loses its data."""
+        rng, host = self._rng, self._rng.choice(self._used)
+        yield from ["repair", f"wipe {host}", *[f"join {host}"] * rng.randrange(2), f"start {host}", "settle"]
+        yield from rng.choice(([], self._member("replace", host), [*self._member("remove", host), "settle"]))
+
     def _render(self):
         hosts = " ".join(self._used)
         return [f"render {hosts}", *[f"existing {hosts}"] * (self._rng.random() < 0.3), *self._restart()]
@@ -86,7 +93,7 @@ class _Script:
 
     def _visit(self):
         """Instances of an autoscaled program come and go, each under a new name."""
-        host, way = self._rng.choice(HOSTS[2:]), self._rng.choice(("join", "join", "standby"))
+        host, way = self._rng.choice(("n3", "n5", "n5")), self._rng.choice(("join", "join", "standby"))
         visit = (
             ["read"]
             if self._syncobj
