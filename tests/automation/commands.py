@@ -42,7 +42,7 @@ def _checked_change(fleet, verb, name, host):
     if code not in (0, 1, UNKNOWN) or "Traceback" in text:
         fleet.violate(rules.EXIT_CODE, f"{what}: {text}")
     if host and verb == "remove" and code != 1:
-        host.copy.admitted = False
+        host.copy.admitted, host.copy.may_stop = False, True
     fleet.observe()
     if verb == "replace" and is_decidable and was_applied and "empty" in text:
         fleet.violate(rules.SAFE_ADVICE, f"{what}, and advises emptying a healthy node: {text}")

@@ -152,7 +152,7 @@ class Fleet:
         self.observe()
         self.keys.add(key)
         self.written_index = max(host.copy.committed for host in self if host.copy.ours)
-        self.wait(lambda: all(host in self.holders() or not host.leader for host in durable))
+        self.wait(lambda: self.holders() and all(host in self.holders() or not host.leader for host in durable))
         return True
 
 

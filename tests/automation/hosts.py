@@ -27,12 +27,14 @@ class Copy:
         committed: The highest commit index that it has reported.
         admitted: The cluster has accepted it as the member of its name.
         removed: It was removed, and has not been added since.
+        may_stop: It may have been removed at some time, and may learn of that even after it is added again.
     """
 
     ours: bool = False
     committed: int = 0
     admitted: bool = False
     removed: bool = False
+    may_stop: bool = False
 
 
 class Host:

@@ -15,7 +15,7 @@ RECOVERS = "advice-restores-cluster"
 def check_exit(fleet, host):
     """A member with data ends by itself only if it refuses its own settings."""
     reason = "".join(host.warnings[-1:])
-    is_member = host.copy.admitted and not host.copy.removed and fleet.member(host.name)
+    is_member = host.copy.admitted and not host.copy.may_stop and fleet.member(host.name)
     if is_member and not re.search(advice.OWN_SETTINGS, reason):
         fleet.violate(KEEPS_RUNNING, f"{host.name} has data, and has stopped: {reason}", host)
 

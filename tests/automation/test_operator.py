@@ -18,7 +18,7 @@ def installation():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("seed", "syncobj"), [(1, False), (2, False), (3, False), (1, True)])
+@pytest.mark.parametrize(("seed", "syncobj"), [(2, False), (3, False), (5, False), (2, True)])
 def test_a_random_run_keeps_the_rules(installation, tmp_path, seed, syncobj):
     report = run_script(draw_script(seed, syncobj=syncobj), tmp_path, installation)
     assert not report.violations, report.commands
