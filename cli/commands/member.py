@@ -172,7 +172,7 @@ def plan(admin: Admin, group: str | None, yes: bool, as_json: bool, **steps: tup
     if not wanted:
         raise InvalidSettings("nothing to change: give --add, --remove, --replace, --promote or --demote")
     before = group_leader_status(admin, group)
-    planned = make_plan(before, wanted)
+    planned = _plan(admin, before, wanted)
     if as_json:
         print_json(planned)
     else:
@@ -189,6 +189,13 @@ def _new_member(text: str) -> str:
     check_name(name, what="a new member")
     Address.parse(address, what=f"the address of {name}")
     return text
+
+
+def _plan(admin: Admin, before: ClusterStatus, steps: Steps) -> Plan:
+    """Like `make_plan`, but a standby that has left may still be removed."""
+    done = [(verb, name) for verb, name in steps if verb == "remove" and admin.has_left(before, name)]
+    admin.reporter.note(*(f"the standby {name} is no longer a member" for _, name in done))
+    return make_plan(before, [step for step in steps if step not in done])
 
 
 def _print(planned: Plan) -> None:
@@ -209,7 +216,7 @@ def _print(planned: Plan) -> None:
 
 def _change(admin: Admin, group: str | None, steps: Steps, yes: bool) -> None:
     before = group_leader_status(admin, group)
-    planned = make_plan(before, steps)
+    planned = _plan(admin, before, steps)
     if not yes and sys.stdin.isatty():
         _print(planned)
         click.confirm("Apply this change?", abort=True)

@@ -256,6 +256,14 @@ class Admin:
             return await_votes(self._status_after_change, after, replaced, self.reporter)
         return after
 
+    def has_left(self, status: ClusterStatus, name: str) -> bool:
+        """Return whether `name` is not in `status`, but its leader knows it as a former standby. Changes nothing."""
+        if all(node.name != name for node in status.nodes):
+            with suppress(ReplyError):
+                self.at_leader(status).ask("RAFTKV.CHANGE", str(status.configuration), "remove", name)
+                return True
+        return False
+
     def transfer(self, before: ClusterStatus, to: str | None = None) -> str:
         """Transfer the leadership from the leader of `before` to the node `to`, or to any. Return the new leader.
 

@@ -27,6 +27,8 @@ _decoder = msgspec.msgpack.Decoder(Configuration)
 _REPLACED_VOTER: Final = ""
 """A placeholder for an outgoing voter that has been replaced. No node has this name."""
 
+_MAX_COMPACTED_STANDBYS = 1_000
+
 
 def encode_configuration(configuration: Configuration) -> bytes:
     """Return the payload of a CONFIGURATION entry."""
@@ -102,6 +104,7 @@ class Membership:
         self._history: list[tuple[Index, Configuration]] = [(begin.index, begin.configuration), *entries]
         self._oldest: Index = begin.index
         """The index of the entry that introduced the oldest configuration, as far as known. It may be compacted."""
+        self._compacted_standbys: tuple[NodeId, ...] = ()
         self.view = View(self._history[-1][1])
 
     @property
@@ -156,6 +159,11 @@ class Membership:
         }
         return bool(recorded) and incarnation not in recorded
 
+    def recent_standbys(self) -> list[NodeId]:
+        """Return the standbys of all configurations in the log, and the last ones that were compacted since the start."""
+        names = [*self._compacted_standbys, *(name for _, one in self._history for name in one.standbys)]
+        return list(dict.fromkeys(reversed(names)))[::-1]
+
     def append(self, index: Index, configuration: Configuration) -> None:
         """Record that the entry at `index` puts `configuration` into effect."""
         self._history.append((index, configuration))
@@ -172,6 +180,7 @@ class Membership:
     def compact(self, index: Index) -> None:
         """Discard the configurations older than the one in effect at `index`, the new start of the log."""
         at = self.at(index)
+        self._compacted_standbys = tuple(self.recent_standbys()[-_MAX_COMPACTED_STANDBYS:])
         self._oldest = max([self._oldest, *(start for start, _ in self._history[1:] if start <= index)])
         self._history = [(index, at), *(item for item in self._history if item[0] > index)]
 

@@ -103,6 +103,13 @@ class AdminCommands:
                 f"the membership has changed since entry {at}: it is now that of entry "
                 f"{raft.membership.index}; check it and retry"
             )
+        # An ephemeral standby leaves as it closes, and a script may still remove it afterwards.
+        gone = set(raft.membership.recent_standbys()).difference(raft.view.nodes)
+        remaining = [(verb, name) for verb, name in steps if verb != "remove" or name not in gone]
+        return self._propose(remaining) if remaining else at
+
+    def _propose(self, steps: Sequence[tuple[str, str]]) -> Index:
+        raft = self._replica.raft
         voters, joining, removed = [], [], []
         standbys: list[Member] = []
         leases: bool | None = None

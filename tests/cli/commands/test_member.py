@@ -9,14 +9,17 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from raftkv import Node
 from raftkv.admin import completion
 from raftkv.admin.reporter import SILENT
 from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
 from raftkv.errors import ReplyError, Uncertain
+from raftkv.raft.membership import Membership
+from raftkv.raft.types import Configuration, Member, SnapshotMeta
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
 from tests.cli.fake_node import FakeNode, bulk
-from tests.objects.sites import site_at
+from tests.objects.sites import SECRET, site_at
 from tests.waiting import wait_until
 
 
@@ -90,6 +93,28 @@ def test_the_leader_does_not_advise_emptying_a_healthy_node(mixed):
         with pytest.raises(ReplyError, match="is needed") as refused:
             leader.client.execute("RAFTKV.CHANGE", leader.status().configuration, "replace", name)
         assert "empty" not in str(refused.value)
+
+
+@pytest.mark.long
+def test_a_standby_that_has_left_can_still_be_removed_but_an_unknown_name_cannot(mixed):
+    leader = mixed.nodes["n1"]
+    peer, contact = f"{HOST}:{Ports.free(1).peer[0]}", leader.status().node("n1").peer
+    with Node(None, name="web", client=None, peer=peer, join=contact, standby=True, secret=SECRET):
+        pass
+    wait_until("the standby to leave", lambda: len(leader.status().nodes) == 3)
+    done = mixed.run("member remove web")
+    assert (done.exit_code, done.stdout) == (0, "done; voters: n1, n2, n3\n")
+    assert mixed.run("member remove web n9").exit_code == 1
+    assert (mixed.run("member remove web n3").exit_code, mixed.voters()) == (0, ["n1", "n2"])
+
+
+def test_a_former_standby_is_known_after_log_compaction():
+    alone = Configuration((Member("n1"),), ("n1",))
+    visited = Configuration((Member("n1"), Member("web")), ("n1",), learners=("web",), standbys=("web",))
+    membership = Membership(SnapshotMeta(0, 0, alone), ((2, visited), (3, alone)))
+    for index in (5, 9):
+        membership.compact(index)
+        assert membership.recent_standbys() == ["web"]
 
 
 def test_an_older_leaders_advice_to_empty_a_healthy_node_is_not_passed_on():
