@@ -103,10 +103,13 @@ class AdminCommands:
                 f"the membership has changed since entry {at}: it is now that of entry "
                 f"{raft.membership.index}; check it and retry"
             )
-        # An ephemeral standby leaves as it closes, and a script may still remove it afterwards.
-        gone = set(raft.membership.recent_standbys()).difference(raft.view.nodes)
-        remaining = [(verb, name) for verb, name in steps if verb != "remove" or name not in gone]
+        remaining = [(verb, name) for verb, name in steps if verb != "remove" or not self._has_left(name)]
         return self._propose(remaining) if remaining else at
+
+    def _has_left(self, name: NodeId) -> bool:
+        """Return whether `name` is a former standby. An ephemeral one leaves before a script can remove it."""
+        raft = self._replica.raft
+        return raft.view.member(name) is None and name in raft.membership.recent_standbys()
 
     def _propose(self, steps: Sequence[tuple[str, str]]) -> Index:
         raft = self._replica.raft
