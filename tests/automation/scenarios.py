@@ -4,7 +4,7 @@ _THREE = "install n1; install n2; install n3"
 _GROWN = f"{_THREE}; found n1; start n2 n3; until voter n2 n3; write"
 
 SCENARIOS = {
-    "newcomers-list-a-lone-node": f"{_THREE}; found n1; render n1 n2 n3; start n2 n3; until refused n2 n3; settle; repair",
+    "newcomers-list-a-founder": f"{_THREE}; found n1; render n1 n2 n3; start n2 n3; until refused n2 n3; settle; repair",
     "programs-come-and-go": "install n1; install n2 embedded ephemeral portless; found n1; "
     "start n2; until voter n2; repair; close n2; settle; repair",
     "wiped-node-is-removed": f"{_GROWN}; wipe n3; start n3; until not_admitted n3; member remove n3; until stopped n3",

@@ -62,13 +62,13 @@ def plant_in_processes(rule, scenario):
     return register
 
 
-@plant_in_processes(rules.KEEPS_RUNNING, "newcomers-list-a-lone-node")
-def empty_newcomers_stop_a_lone_node(patch):
+@plant_in_processes(rules.KEEPS_RUNNING, "newcomers-list-a-founder")
+def empty_newcomers_stop_a_founder(patch):
     """A founder takes every node that dials it for one with data."""
     patch.setattr(topology, "meet", lambda own, peer, stance: meeting.meet(own, replace(peer, entries=1), stance))
 
 
-@plant_in_processes(rules.SAFE_ADVICE, "newcomers-list-a-lone-node")
+@plant_in_processes(rules.SAFE_ADVICE, "newcomers-list-a-founder")
 def the_only_copy_is_told_to_rejoin(patch):
     """A node that refuses another cluster advises moving its own directory away."""
     decision = meeting.Decision(meeting.Action.REFUSE, meeting.Remedy.REJOIN)
