@@ -59,6 +59,22 @@ async def test_a_reader_dismisses_the_newcomers_and_a_writer_does_not():
 
 
 @in_a_loop
+async def test_a_batch_keeps_its_places_for_one_more_run():
+    batch, rerun = contender(A, B), contender(B)
+    for item in (A, B):
+        await read(batch, item)
+    waiting = asyncio.create_task(read(rerun, B))
+    await are_done()
+    batch.let_others_pass()
+    assert await are_done(waiting) == [False]
+    batch.let_others_pass()
+    assert await are_done(waiting) == [True]
+    assert batch.has_joined
+    for each in (batch, rerun):
+        each.leave_all({A, B})
+
+
+@in_a_loop
 async def test_a_rerun_that_no_longer_writes_lets_others_go_on():
     first, *_ = everyone = [contender(*items) for items in ([A], [A], [A], [])]
     reads = [asyncio.create_task(read(each, A)) for each in everyone]

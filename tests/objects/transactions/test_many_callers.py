@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -212,7 +213,7 @@ def test_a_call_waits_for_one_run_of_a_call_that_keeps_losing(client):
 
 
 @pytest.mark.usefixtures("no_evictions")
-def test_all_queueing_of_a_call_has_one_deadline(client, monkeypatch):
+def test_all_queueing_of_a_run_has_one_deadline(client, monkeypatch):
     items, runs, waits = ReplicatedDict(client, "items"), [], []
     wait = item_queues._wait
     monkeypatch.setattr(item_queues, "_wait", lambda woken, seconds: waits.append(woken) or wait(woken, seconds))
@@ -234,6 +235,24 @@ def test_all_queueing_of_a_call_has_one_deadline(client, monkeypatch):
     with ThreadPoolExecutor(1) as pool:
         assert "for other transactions" in str(client.transact(batch))
     assert len(set(waits)) == 1
+
+
+def test_a_rerun_may_queue_in_the_second_half_of_the_timeout(client, monkeypatch):
+    """Otherwise the end of a long queue races, and most of it times out."""
+    runs, limits, join = [], [], item_queues.Contender.join
+    monkeypatch.setattr(item_queues.Contender, "join", lambda *call: limits.append(call[2]) or join(*call))
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + 30 * len(runs), sleep=time.sleep)
+    monkeypatch.setattr("raftkv.client.runs.time", clock)
+
+    def losing(t):
+        name = f"counter{len(runs) // 2}"  # the fourth run joins a new queue
+        runs.append(ReplicatedCounter(client, name).using(t).add())
+        if len(runs) < 4:
+            client.incr(name)
+
+    client.transact(losing, timeout=170)
+    assert len(limits) == 2
+    assert 0 < limits[-1] <= 40
 
 
 @pytest.mark.parametrize(("is_block", "yields"), [(True, False), (True, True), (False, False)])
