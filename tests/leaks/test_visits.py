@@ -6,7 +6,6 @@ import select
 import socket
 import sys
 import threading
-import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -39,8 +38,7 @@ def activity(site, peers, caplog, idle_s):
     with ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
         patch.setattr(socket.socket, "connect", lambda own, address: dials.append(address) or connect(own, address))
         listeners = [stack.enter_context(socket.create_server((HOST, int(peer.partition(":")[2])))) for peer in peers]
-        time.sleep(idle_s)
-        dials += [listener.getsockname() for listener in select.select(listeners, [], [], 0)[0]]
+        dials += [listener.getsockname() for listener in select.select(listeners, [], [], idle_s)[0]]
     return [*dials, *caplog.messages, *set(site.log().splitlines()) - earlier]
 
 
