@@ -14,8 +14,9 @@ from raftkv.client import Client
 from raftkv.continuous.claims import claim_above, list_claims, write_claim
 from raftkv.embedded.run import PROBE_SECONDS
 from raftkv.errors import Fenced, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
-from raftkv.server.backup import fenced
+from raftkv.server.backup import fenced, upkeep
 from raftkv.server.backup.uploader import LogUploader
+from raftkv.server.startup import taking_over
 from raftkv.storage.wal.replay import LOG_DIRECTORY
 from tests.continuous.nodes import logging_node
 from tests.waiting import DEADLINE_SECONDS, wait_until
@@ -202,6 +203,40 @@ def test_a_shared_node_moves_without_a_restore_unless_files_are_lost(instance, t
         assert ((tmp_path / "data/.claim").read_text() == claim) == (loss is None)
     with instance("new") as new:
         assert new.client.get("count") == b"2"
+
+
+def test_a_call_during_a_move_does_not_report_a_restore(instance, monkeypatch):
+    asked, answered = threading.Event(), threading.Event()
+    monkeypatch.setattr(taking_over, "may_continue", lambda *_: asked.set() or answered.wait(DEADLINE_SECONDS))
+    with instance("data", shared=True) as host, instance("data", shared=True) as attached:
+        host.close()
+        wait_until("the request to the store", asked.is_set)
+        with pytest.raises(Unavailable, match="still moving"):
+            attached.client.within(PROBE_SECONDS).get("key")
+        answered.set()
+
+
+def test_the_pieces_of_all_hosts_count_towards_a_full_backup(instance, tmp_path, monkeypatch):
+    """The uploader keeps its limit, so no single host reaches it."""
+    limit = 20
+    monkeypatch.setattr(upkeep, "PIECES_PER_BACKUP", limit)
+
+    def full_backups():
+        return {*tmp_path.glob("backups/raftkv-2*")}
+
+    with instance("data", shared=True) as host, instance("data", shared=True) as attached:
+        first, claim = wait_until("the first backup", full_backups), (tmp_path / "data/.claim").read_text()
+        for leaving, staying in (host, attached), (attached, host):
+            assert full_backups() == first
+            for _ in range(limit // 2):
+                staying.client.incr("count")
+            leaving.close()
+            staying.client.within(DEADLINE_SECONDS).incr("count")
+            leaving.start()
+        wait_until("a full backup", lambda: full_backups() - first)
+        assert (tmp_path / "data/.claim").read_text() == claim
+    with instance("new") as new:
+        assert int(new.client.get("count")) == limit + 2
 
 
 @pytest.mark.parametrize("shared", [False, True])
