@@ -7,10 +7,12 @@ import math
 import os
 import signal
 import sys
+from collections.abc import Callable
 from contextlib import nullcontext
 
 import click
 
+from raftkv.embedded.ownership import fenced_nodes
 from raftkv.server.settings import Address
 from raftkv.tasks.child import LOG_FORMAT
 from raftkv.tasks.health import serving_probes
@@ -78,21 +80,49 @@ def worker(
     --drain-timeout, stops them, gives them back to the queue and exits with 1.
     """
     sys.path.insert(0, os.getcwd())
-    supervisor = Worker(
-        app,
-        concurrency or min(usable_cpus(), MAX_CONCURRENCY),
-        lease,
-        queues,
-        max_tasks=max_tasks,
-        max_memory_bytes=max_memory,
-        drain_s=math.inf if drain_timeout is None else drain_timeout,
-        verbose=verbose,
-    )
+    signals: list[int] = []
+    try:
+        supervisor = Worker(
+            app,
+            concurrency or min(usable_cpus(), MAX_CONCURRENCY),
+            lease,
+            queues,
+            max_tasks=max_tasks,
+            max_memory_bytes=max_memory,
+            drain_s=math.inf if drain_timeout is None else drain_timeout,
+            verbose=verbose,
+        )
+        _configure_logging()
+        _record_signals(signals, supervisor.stop)
+        probes = {"/livez": supervisor.not_live, "/readyz": supervisor.not_ready}
+        with nullcontext() if health is None else serving_probes(health, probes):
+            sys.exit(0 if supervisor.run() else 1)
+    except Exception:  # the application may start its node as it is imported, and may wrap the error
+        _wait_if_fenced(signals)
+        raise
+
+
+def _configure_logging() -> None:
     logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # unless the application has configured logging
     if logging.getLogger("raftkv").level == logging.NOTSET:
         logging.getLogger("raftkv").setLevel(logging.INFO)
+
+
+def _record_signals(signals: list[int], then: Callable[[], None] = lambda: None) -> None:
+    def record(number: int, frame: object) -> None:
+        signals.append(number)
+        then()
+
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: supervisor.stop())
-    probes = {"/livez": supervisor.not_live, "/readyz": supervisor.not_ready}
-    with nullcontext() if health is None else serving_probes(health, probes):
-        sys.exit(0 if supervisor.run() else 1)
+        signal.signal(number, record)
+
+
+def _wait_if_fenced(signals: list[int]) -> None:
+    if signals or not (nodes := fenced_nodes()):
+        return
+    _record_signals(signals)
+    _configure_logging()
+    from raftkv.tasks.fenced import wait_for_successor  # other workers need not load the backup's modules
+
+    for backup_to, start_s in nodes:
+        wait_for_successor(backup_to, start_s, lambda: bool(signals))

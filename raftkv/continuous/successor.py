@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from raftkv.backup.location import Location, reported
 from raftkv.continuous.catalog import Catalog, short_id
+from raftkv.continuous.claims import list_claims
 from raftkv.continuous.header import LOG_NAME, Ancestor
 from raftkv.continuous.log import Log
 
@@ -47,6 +48,12 @@ def find_successor(root: Location, claim: str, own_log: str, ancestors: Collecti
             if found.restored is not None:
                 break
     return found
+
+
+def highest_claim_serves(root: Location) -> bool:
+    """Return whether the newest instance or rollback has finished its start. It blocks, and raises `BackupError`."""
+    just_below = max(list_claims(root), default="")[:-1]
+    return find_successor(root, just_below, "", ()) is not None
 
 
 def _is_established(log: Log) -> bool:

@@ -22,6 +22,7 @@ The worker::
     conflicts.py  runs a task again if what it has read through views has changed
     backlog.py    imports or reports the queued tasks that it does not know
     health.py     its HTTP probes
+    fenced.py     its wait for the instance that has taken over its node
     pool.py       starts, replaces and ends its child processes
     guard.py      a process that kills the programs that they leave behind
     resources.py  the CPUs and the memory of a process
