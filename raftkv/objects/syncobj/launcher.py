@@ -7,6 +7,7 @@ The program runs in this process, so its arguments, signals and exit code need n
 from __future__ import annotations
 
 import argparse
+import builtins
 import importlib.util
 import multiprocessing
 import os
@@ -43,7 +44,9 @@ def main() -> None:
         code = _load_module(options.program, module) if options.is_module else _load_script(options.program)
     except InvalidSettings as error:
         parser.error(str(error))
-    sys.argv[0] = module.__file__ = code.co_filename
+    is_path = not options.is_module and os.path.isfile(options.program)
+    sys.argv[0] = options.program if is_path else code.co_filename
+    vars(module).update(__file__=code.co_filename, __builtins__=builtins)
     sys.modules["__main__"] = module
     exec(code, vars(module))  # noqa: S102 # the program that the user has named
 

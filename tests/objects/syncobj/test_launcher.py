@@ -26,6 +26,7 @@ class Notes(SyncObj):
     def name(self, note):
         return type(note).__name__
 
+assert __builtins__.len and (__spec__ or sys.argv[0] == "app/notes.py")
 items = ReplList()
 notes = Notes(ADDRESS, [], SyncObjConf(), consumers=[items])
 items.append("last")
