@@ -272,7 +272,11 @@ class JoinProtocol:
             case Verdict.WAIT | Verdict.REFUSED if response.reason != self._reason:
                 self._reason = response.reason
                 self._awaited_replacement |= _NAME_TAKEN in response.reason
-                self._events.warning("not_admitted", by=sender, reason=response.reason)
+                is_routine = self._member.reader and response.verdict is Verdict.WAIT  # readers often join together
+                if is_routine:
+                    self._events.info("not_admitted", by=sender, reason=response.reason)
+                else:
+                    self._events.warning("not_admitted", by=sender, reason=response.reason)
 
     # Answering other nodes.
 

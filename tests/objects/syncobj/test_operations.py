@@ -3,11 +3,13 @@
 import logging
 import queue
 import shutil
-from unittest.mock import Mock
+import socket
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 
 from raftkv.objects.syncobj import FAIL_REASON, SyncObjException
+from raftkv.objects.syncobj import member as member_module
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, addresses
 from tests.objects.syncobj.membership import all_vote, leader_of
@@ -50,7 +52,7 @@ def test_a_removed_node_is_not_ready_and_its_advice_brings_it_back(pair, start):
     first, second = pair
     assert outcome_of(first.removeNodeFromCluster, second) == FAIL_REASON.SUCCESS
     wait_until("it is not ready", lambda: not second.isReady(), SECONDS)
-    with pytest.raises(SyncObjException, match="removed.*restart"):
+    with pytest.raises(SyncObjException, match=r"removed.*restart"):
         second.add(sync=True, timeout=SECONDS)
     assert outcome_of(first.addNodeToCluster, second) == FAIL_REASON.SUCCESS
     assert not second.isReady()
@@ -77,3 +79,22 @@ def test_a_wiped_voter_gives_no_quorum(pair, start, tmp_path):
     wiped = start(1)
     wait_until("it is connected", lambda: first.isNodeConnected(wiped.selfNode), SECONDS)
     assert not first.getStatus()["has_quorum"]
+
+
+def test_a_reader_ignores_bind_address_and_skips_partners_without_a_name_or_a_leader(make, monkeypatch):
+    gone, leaderless, healthy = addresses(3)
+    make(own=leaderless, others=[gone])
+    make(own=healthy).add(sync=True, timeout=SECONDS)
+    unresolved_once = Mock(wraps=member_module._free_address_towards, side_effect=[socket.gaierror(), DEFAULT])
+    monkeypatch.setattr(member_module, "_free_address_towards", unresolved_once)
+    reader = make(own=None, others=[gone, leaderless, healthy], bindAddress=healthy)
+    assert reader.add(sync=True, timeout=SECONDS) == 2
+
+
+def test_a_reader_that_has_not_joined_advises_no_recovery(make, pair):
+    first, second = pair
+    second.destroy_synchronous()
+    wait_until("there is no leader", lambda: first._getLeader() is None, SECONDS)
+    reader = make(own=None, others=[first.selfNode])
+    wait_until("it is connected", lambda: reader.isNodeConnected(first.selfNode), SECONDS)
+    assert reader._SyncObj__engine.member.cluster(now=True).waiting.startswith("waiting to join")
