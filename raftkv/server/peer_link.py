@@ -35,6 +35,7 @@ class LinkOwner(ConnectionOwner, Protocol):
 
     rng: random.Random
     is_voter: Callable[[NodeId], bool]
+    has_leader: Callable[[], bool]
     on_dialed: Callable[[NodeId], None]
     on_connected: Callable[[NodeId, Hello], None]
     on_disconnected: Callable[[NodeId], None]
@@ -221,7 +222,8 @@ class Link:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(QUIET_SECONDS):
                     await connection.done.wait()
-        if self.outgoing is connection and self.incoming is None and self._network.is_voter(self.node):
+        may_vote = self._network.is_voter(self.node) or not self._network.has_leader()  # a joiner knows only one voter
+        if self.outgoing is connection and self.incoming is None and may_vote:
             reason = (
                 f"{self.node} cannot reach this read-only node at {self._network.info.peer_address}; allow incoming "
                 f"connections, or upgrade {self.node} to raftkv 0.10.0 or later, which needs none"
