@@ -87,11 +87,14 @@ def test_a_reader_dials_back_a_node_that_has_moved(run, is_reader):
     run(main())
 
 
-def test_a_reader_names_the_older_voter_that_does_not_dial_it(run, monkeypatch):
+@pytest.mark.parametrize("has_joined", [False, True])
+def test_a_reader_names_the_older_voter_that_does_not_dial_it(run, monkeypatch, has_joined):
     monkeypatch.setattr(peer_link, "QUIET_SECONDS", 0.01)
 
     async def main():
         two, accepted = reader(), asyncio.Queue()
+        two.network.has_leader = lambda: has_joined
+        two.network.is_voter = lambda node: has_joined
         async with await asyncio.start_server(
             lambda *ends: accepted.put_nowait(Stranger(*ends)), "127.0.0.1", 0
         ) as port:
