@@ -28,6 +28,7 @@ from typing import Final, Protocol
 
 from msgspec import Struct
 
+from raftkv.codec.attendance import MemberKind
 from raftkv.codec.peer_messages import Announce, AnnounceResponse, Health, Verdict
 from raftkv.errors import Busy, Corrupt, InvalidRequest, InvalidSettings, Refused
 from raftkv.events import event_logger
@@ -42,8 +43,8 @@ LEADERLESS_ANNOUNCE_MS: Final = 3_000
 """After this long without a leader, a node asks whether it is still a member."""
 ELECTABILITY_CHECK_MS: Final = 6_000
 """After this long without a leader, a node with an uncertain log tail checks whether one can be elected at all."""
-EPHEMERAL_GONE_MS: Final = 1_000
-"""An ephemeral peer that has not reconnected after this long has ended, and its data with it."""
+READER_GONE_MS: Final = 1_000
+"""A reader that has not reconnected after this long no longer keeps empty voters from founding a cluster."""
 _NAME_TAKEN: Final = "is a member with another data directory"
 """Leaders of every release refuse a wiped node with these words."""
 
@@ -77,6 +78,7 @@ class Holder(Struct):
 
     entries: Index
     ephemeral: bool = False
+    reader: bool = False
     lost_ms: int | None = None
 
 
@@ -178,7 +180,7 @@ class JoinProtocol:
         if self._dismissed:  # a node that never caught up would ask to join again while it shuts down
             return
         raft = self._replica.raft
-        self._forget_ended_holders(now_ms)
+        self._forget_lost_readers(now_ms)
         if self._led_ms is None or raft.leader is not None:
             self._led_ms = now_ms
         leaderless_ms = now_ms - self._led_ms
@@ -291,7 +293,7 @@ class JoinProtocol:
         elif (holder := self.holders.get(sender)) is not None and holder.lost_ms is None:
             holder.entries = health.last
         else:
-            self.holders[sender] = Holder(health.last, health.ephemeral)
+            self.holders[sender] = Holder(health.last, health.ephemeral, health.kind is MemberKind.READER)
         self._replica.raft.cluster_exists = bool(self.holders)
 
     def peer_lost(self, node: NodeId, now_ms: int) -> None:
@@ -302,10 +304,10 @@ class JoinProtocol:
         elif (holder := self.holders.get(node)) is not None:
             holder.lost_ms = now_ms
 
-    def _forget_ended_holders(self, now_ms: int) -> None:
-        """Let empty voters found a cluster once no copy of the old one is left. A copy on a disk outlasts its process."""
+    def _forget_lost_readers(self, now_ms: int) -> None:
+        """Let empty voters found a cluster once the old readers are gone. Any other holder may return with the data."""
         for node, holder in tuple(self.holders.items()):
-            if holder.ephemeral and holder.lost_ms is not None and now_ms - holder.lost_ms >= EPHEMERAL_GONE_MS:
+            if holder.reader and holder.lost_ms is not None and now_ms - holder.lost_ms >= READER_GONE_MS:
                 del self.holders[node]
                 self._replica.raft.cluster_exists = bool(self.holders)
 

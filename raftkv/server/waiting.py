@@ -25,7 +25,7 @@ _RECOVER: Final = (
 )
 _SAVE: Final = (
     "Start every member that still has its data. If there is none, the data is only in memory, where `raftkv recover` "
-    "cannot use it: save what you need before you stop those nodes. Empty initial members then found a new cluster"
+    "cannot use it: save what you need before you stop those nodes"
 )
 _WITHOUT_VOTE: Final = {
     "not_admitted": "has lost its data",
@@ -85,8 +85,16 @@ def outage_of(
     remedies = refused[:1]
     if holders and (is_empty_beside_data or any(node.role == "not_admitted" for node in without_vote)):
         causes.append(", ".join(_copy_of(name, holder) for name, holder in sorted(holders.items())))
-        remedies.append(_SAVE if all(holder.ephemeral for holder in holders.values()) else _RECOVER)
+        remedies.append(_remedy_for(holders.values()))
     return Outage("; ".join(causes), ". ".join(remedies))
+
+
+def _remedy_for(holders: Collection[Holder]) -> str:
+    if all(holder.reader for holder in holders):
+        return f"{_SAVE}. Empty initial members then found a new cluster"
+    if all(holder.ephemeral for holder in holders):
+        return f"{_SAVE}. Then restart the empty initial members, so that they found a new cluster"
+    return _RECOVER
 
 
 def _waiting_for_any(missing: Sequence[NodeStatus]) -> str:

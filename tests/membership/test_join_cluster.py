@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from raftkv.codec.attendance import MemberKind
 from raftkv.codec.peer_messages import Announce, Health
-from raftkv.membership.join import EPHEMERAL_GONE_MS, JoinProtocol, MemberInfo, is_committed_member
+from raftkv.membership.join import READER_GONE_MS, JoinProtocol, MemberInfo, is_committed_member
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import Member
@@ -236,18 +237,20 @@ def test_an_empty_node_joins_under_a_name_that_was_removed_before_it_started() -
     assert "n4" in town.roles[0]
 
 
-@pytest.mark.parametrize("holder", ["disk", "ephemeral", "older ephemeral", "reconnected"])
-def test_only_an_ephemeral_node_that_has_ended_stops_blocking_a_founding(holder: str) -> None:
+@pytest.mark.parametrize("holder", ["disk", "ephemeral", "older ephemeral", "reader", "reconnected"])
+def test_only_a_reader_that_has_disconnected_stops_blocking_a_founding(holder: str) -> None:
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
-    health = Health((), 0, 0, None, "", last=5, committed=5, ephemeral=holder in ("ephemeral", "reconnected"))
+    kinds = {"disk": MemberKind.JOINED, "ephemeral": MemberKind.EPHEMERAL, "older ephemeral": MemberKind.UNKNOWN}
+    kind = kinds.get(holder, MemberKind.READER)
+    health = Health((), 0, 0, None, "", last=5, committed=5, ephemeral=kind.is_temporary, kind=kind)
     admission.on_health("n9", health)
     if holder == "older ephemeral":
         admission.on_announce("n9", Announce(9, "n9:1", succeeds=True))
     admission.peer_lost("n9", 0)
-    admission.tick(EPHEMERAL_GONE_MS - 1)
+    admission.tick(READER_GONE_MS - 1)
     assert raft.cluster_exists
     if holder == "reconnected":
         admission.on_health("n9", health)
-    admission.tick(EPHEMERAL_GONE_MS)
-    assert raft.cluster_exists is (holder in ("disk", "reconnected"))
+    admission.tick(READER_GONE_MS)
+    assert raft.cluster_exists is (holder != "reader")

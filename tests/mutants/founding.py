@@ -208,14 +208,21 @@ def a_node_with_data_joins_its_caller(patch):
     patch.setattr(meeting, "meet", lambda own, peer, stance: decide(replace(own, entries=0), peer, stance))
 
 
-_ENDED = test_join_cluster.test_only_an_ephemeral_node_that_has_ended_stops_blocking_a_founding
+_ENDED = test_join_cluster.test_only_a_reader_that_has_disconnected_stops_blocking_a_founding
 
 
 @plant("no-second-cluster", by=Checks((partial(_ENDED, "disk"),)))
 def a_stopped_standbys_disk_is_forgotten(patch):
     """Wiped voters found a cluster once the standby with the only copy has stopped."""
     holder = join.Holder
-    patch.setattr(join, "Holder", lambda entries, ephemeral: holder(entries, True))
+    patch.setattr(join, "Holder", lambda entries, ephemeral, reader: holder(entries, True, True))
+
+
+@plant("no-second-cluster", by=Checks((partial(_ENDED, "ephemeral"),)))
+def a_disconnected_ephemeral_standby_is_forgotten(patch):
+    """Wiped voters found a cluster while the ephemeral standby with the only copy is unreachable."""
+    holder = join.Holder
+    patch.setattr(join, "Holder", lambda entries, ephemeral, reader: holder(entries, ephemeral, ephemeral))
 
 
 _STAYS_OUT = test_join_cluster.test_a_wiped_node_whose_name_is_removed_stays_out_until_it_is_added

@@ -117,7 +117,12 @@ def test_wiped_voters_name_the_standby_that_has_the_data(site, ephemeral):
     assert "network" not in doctor(standby)
     assert ("only in memory" in doctor(voters[0])) is ephemeral
     standby.close()
-    eventually(lambda: serves(voters[0]) if ephemeral else "has disconnected" in status(voters[0]).waiting)
+    eventually(lambda: "has disconnected" in status(voters[0]).waiting)
+    assert ("restart the empty initial members" in status(voters[0]).waiting) is ephemeral
+    for voter in voters:
+        voter.close()
+        voter.start(serving=False)
+    eventually(lambda: serves(voters[0]))
 
 
 def test_a_node_that_waits_to_be_admitted_advises_no_recovery(site, monkeypatch):
