@@ -304,6 +304,12 @@ class JoinProtocol:
         elif (holder := self.holders.get(node)) is not None:
             holder.lost_ms = now_ms
 
+    def reader_refused(self, node: NodeId, entries: Index, now_ms: int) -> None:
+        """Count a reader with another cluster id as a holder while it keeps dialing. It cannot send health reports."""
+        if entries:
+            self.holders[node] = Holder(entries, ephemeral=True, reader=True, lost_ms=now_ms)
+            self._replica.raft.cluster_exists = True
+
     def _forget_lost_readers(self, now_ms: int) -> None:
         """Let empty voters found a cluster once the old readers are gone. Any other holder may return with the data."""
         for node, holder in tuple(self.holders.items()):

@@ -65,6 +65,8 @@ class Topology:
         """Set if this node was founded or restored alone, and has then met a member of another cluster."""
         self.successor: Hello | None = None
         """Set if this node has no data and has met its cluster or a later epoch: the member through which to join."""
+        self.on_reader: Callable[[Hello], None] = lambda reader: None
+        """Called instead if that member is a reader, which can admit no node and may outlive its cluster."""
         self.new_group: Sequence[str] = ()
         """The peer addresses of the group to which this standby is moving."""
         self.restore = RestoreGuard(settings, disk, identity, network, self._refuse, events)
@@ -167,6 +169,9 @@ class Topology:
 
     def _join_through(self, member: Hello, reason: str) -> None:
         if self._stop.is_set():
+            return
+        if member.is_reader:
+            self.on_reader(member)
             return
         self._halt()  # so that it stays empty
         self.successor = member

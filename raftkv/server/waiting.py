@@ -102,7 +102,7 @@ def _waiting_for_any(missing: Sequence[NodeStatus]) -> str:
 
 
 def _copy_of(name: NodeId, holder: Holder) -> str:
-    return holding(name, holder.entries) + ("" if holder.lost_ms is None else " but has disconnected")
+    return holding(name, holder.entries) + ("" if holder.lost_ms is None or holder.reader else " but has disconnected")
 
 
 def waiting_for(raft: Raft, is_connected: Callable[[NodeId], object]) -> str:

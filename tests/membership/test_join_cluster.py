@@ -254,3 +254,15 @@ def test_only_a_reader_that_has_disconnected_stops_blocking_a_founding(holder: s
         admission.on_health("n9", health)
     admission.tick(READER_GONE_MS)
     assert raft.cluster_exists is (holder != "reader")
+
+
+@pytest.mark.parametrize("entries", [0, 5])
+def test_a_refused_reader_with_data_blocks_a_founding_while_it_keeps_dialing(entries: int) -> None:
+    town = Town()
+    raft, admission = town.network["n4"].raft, town.admissions["n4"]
+    for now_ms in 0, 1:
+        admission.reader_refused("n9", entries, now_ms)
+    admission.tick(READER_GONE_MS)
+    assert raft.cluster_exists is bool(entries)
+    admission.tick(READER_GONE_MS + 1)
+    assert not raft.cluster_exists

@@ -225,6 +225,15 @@ def a_disconnected_ephemeral_standby_is_forgotten(patch):
     patch.setattr(join, "Holder", lambda entries, ephemeral, reader: holder(entries, ephemeral, ephemeral))
 
 
+_KEEPS_DIALING = test_join_cluster.test_a_refused_reader_with_data_blocks_a_founding_while_it_keeps_dialing
+
+
+@plant("no-second-cluster", by=Checks((partial(_KEEPS_DIALING, 5),)))
+def a_refused_reader_is_ignored(patch):
+    """Wiped voters of a recovered cluster found a new one beside the reader with the only copy."""
+    patch.setattr(join.JoinProtocol, "reader_refused", lambda protocol, node, entries, now_ms: None)
+
+
 _STAYS_OUT = test_join_cluster.test_a_wiped_node_whose_name_is_removed_stays_out_until_it_is_added
 
 

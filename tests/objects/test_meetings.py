@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
+from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from raftkv import Node
@@ -16,6 +17,7 @@ from raftkv.membership.join import JoinProtocol
 from raftkv.server.startup import founding
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.founder_record import load_founder_record
+from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at
 
 pytestmark = pytest.mark.long
@@ -40,6 +42,12 @@ def doctor(node):
 def start_pair(site):
     cluster = {name: site.peers[name] for name in ("n1", "n2")}
     return [site.node(name, cluster=cluster).start(serving=False) for name in cluster]
+
+
+def start_reader(site, name):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Node, "_READER", True)
+        return site.node(name, data_dir=None, join=site.peers["n1"], standby=True).start()
 
 
 def wipe(site, *nodes):
@@ -142,12 +150,41 @@ def test_a_founder_remembers_a_limited_number_of_members(site, monkeypatch):
     assert serves(site.node(cluster=site.peers).start())
 
 
+def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_found_once_it_has_ended(site):
+    one, two = start_pair(site)
+    eventually(lambda: serves(one))
+    one.close()
+    wipe(site, two)
+    recovery = CliRunner().invoke(main, ["recover", "--data-dir", str(site.root / "n1"), "--cluster-name", "raftkv"])
+    assert recovery.exit_code == 0, recovery.output
+    one.start()
+    reader = start_reader(site, "n3")
+    wipe(site, one)
+    one.start(serving=False)
+    eventually(lambda: "n3 holds" in status(one).waiting)
+    two.start(serving=False)
+    eventually(lambda: "n2" in status(one).report.connected_peers)
+    reader.close()
+    eventually(lambda: serves(one))
+
+
+def test_a_node_that_joins_listed_callers_does_not_join_a_reader(site, monkeypatch):
+    founder = site.node().start()
+    reader = start_reader(site, "n2")
+    wipe(site, founder)
+    monkeypatch.setattr(Node, "_JOINS_CALLER", True)
+    cluster = {name: site.peers[name] for name in ("n1", "n2")}
+    one = site.node(cluster=cluster).start(serving=False)
+    eventually(lambda: "n2 holds" in status(one).waiting and "only in memory" in status(one).waiting)
+    reader.close()
+    site.node("n2", cluster=cluster).start(serving=False)
+    eventually(lambda: serves(one))
+
+
 def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, monkeypatch):
     monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 2.0)
     founder = site.node().start()
-    with monkeypatch.context() as patch:
-        patch.setattr(Node, "_READER", True)
-        reader = site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start()
+    reader = start_reader(site, "n2")
     wipe(site, founder)
     with capture_logs() as logs, ThreadPoolExecutor(1) as pool:
         started = pool.submit(site.node(listens=True).start)
