@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import Protocol
 
 from raftkv.codec.handshake import (
@@ -20,8 +20,10 @@ from raftkv.server.settings import Address
 FIRST_RETRY_SECONDS = 0.02
 LAST_RETRY_SECONDS = 0.25
 """The redial delay doubles from the first value to this one. It is cut short when the peer dials this node."""
-SELDOM_RETRY_SECONDS = 30.0
-"""Its limit for the peers that were passed to `PeerNetwork.dial_seldom`."""
+MIN_SELDOM_RETRY_SECONDS = 2.0
+MAX_SELDOM_RETRY_SECONDS = 30.0
+"""For the peers that were passed to `PeerNetwork.dial_seldom`, its limit is one second per such peer, within these
+bounds. A few are then found quickly when they return, and many cost little."""
 QUIET_SECONDS = 3.0
 """How long a new member without a vote may be unreachable before that is logged. It may be a reader that is about to
 dial, or a former member in a log that this node is replaying."""
@@ -34,6 +36,7 @@ class LinkOwner(ConnectionOwner, Protocol):
     """What a link needs of `peer_transport.PeerNetwork`, which documents these members."""
 
     rng: random.Random
+    seldom: Set[NodeId]
     is_voter: Callable[[NodeId], bool]
     has_leader: Callable[[], bool]
     on_dialed: Callable[[NodeId], None]
@@ -198,7 +201,9 @@ class Link:
     def _longest_pause_s(self) -> float:
         may_found = self.hello is not None and self.hello.is_initial_member  # older releases state it only here
         backs_off = self._network.may_back_off(self.node) and self.incoming is None and not may_found
-        return SELDOM_RETRY_SECONDS if backs_off else LAST_RETRY_SECONDS
+        if not backs_off:
+            return LAST_RETRY_SECONDS
+        return min(MAX_SELDOM_RETRY_SECONDS, max(MIN_SELDOM_RETRY_SECONDS, len(self._network.seldom)))
 
     async def _use_connection(self, address: Address) -> Outgoing:
         """Dial `address`, and return the connection once it has ended."""

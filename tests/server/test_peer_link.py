@@ -111,7 +111,8 @@ def test_a_reader_names_the_older_voter_that_does_not_dial_it(run, monkeypatch, 
 
 def test_a_dormant_member_is_dialed_seldom_until_it_is_needed(run, dials, monkeypatch):
     monkeypatch.setattr(peer_link, "FIRST_RETRY_SECONDS", 3600.0)
-    monkeypatch.setattr(peer_link, "SELDOM_RETRY_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_link, "MIN_SELDOM_RETRY_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_link, "MAX_SELDOM_RETRY_SECONDS", 3600.0)
 
     async def main():
         one = Node(facts("n1"))
@@ -121,6 +122,18 @@ def test_a_dormant_member_is_dialed_seldom_until_it_is_needed(run, dials, monkey
         assert dials.events.count(("n1", "n2")) == 1
         one.network.dial_seldom(set())
         await dials.wait(lambda events: events.count(("n1", "n2")) > 10, "dials to n2")
+        await close(one)
+
+    run(main())
+
+
+@pytest.mark.parametrize(("dormant", "limit_s"), [(1, 2), (2, 2), (10, 10), (40, 30)])
+def test_the_backoff_grows_with_the_number_of_dormant_members(run, dormant, limit_s):
+    async def main():
+        one = Node(facts("n1"))
+        one.network.dial_seldom({f"n{2 + number}" for number in range(dormant)})
+        one.network.set_peers({"n2": NOWHERE})
+        assert one.network._links["n2"]._longest_pause_s == limit_s
         await close(one)
 
     run(main())
