@@ -77,7 +77,7 @@ def check_cluster(plan: SavedPlan, admin: Admin, other_cluster: bool) -> None:
 def check_fsspec(plan: Spool) -> None:
     """Refuse a plan with files unless fsspec is installed."""
     if find_spec("fsspec") is None and any(isinstance(item, FileChange) for item in plan):
-        raise InvalidRequest("putting back files needs fsspec: pip install fsspec, or select other keys with --key")
+        raise InvalidRequest("putting back files needs fsspec: select other keys with --key, or run pip install fsspec")
 
 
 def could_go_back(admin: Admin, group: str | None, request: PlanRewind, key: bytes) -> bool:
