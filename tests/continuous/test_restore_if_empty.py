@@ -114,6 +114,9 @@ def test_a_log_that_lost_all_its_pieces_gives_a_warning(tmp_path, backups, runs,
             shutil.rmtree(path)
         elif path.name != "header" and not keeps_full_backup:
             path.unlink()
+    for directory in backups.iterdir():  # the first run may have begun a full backup, which would get its own warning
+        if not any(directory.iterdir()):
+            directory.rmdir()
     with capture_logs() as events:
         assert count_run(tmp_path / "last", backups) == runs
     [reason] = [event["reason"] for event in events if event["event"] == "restore_warning"]
