@@ -177,9 +177,7 @@ def test_a_fenced_node_gives_its_reason_to_every_request_in_flight():
     node.run("BLPOP nothing 0", connection=3)
     node.run("SET k held")
     node.do("PING", "SET k unapplied")
-    assert node.router.fenced("replaced", node.now_ms)
-    assert [len(node.answers(number)) for number in (1, 2, 3)] == [0, 2, 1]
-    node.router.settle("replaced", None, node.now_ms)
+    assert not node.router.fenced("replaced", node.now_ms)
     replies = [*node.answers(1), *node.answers(2), *node.answers(3)]
     assert codes(replies) == ["UNCERTAIN", Simple("PONG"), *["CLUSTERDOWN"] * 4]
     assert all("replaced" in reply.message for reply in replies if isinstance(reply, Failure))
@@ -188,12 +186,20 @@ def test_a_fenced_node_gives_its_reason_to_every_request_in_flight():
 def test_a_fenced_node_answers_exactly_the_writes_that_its_successor_has_restored():
     node = HoldingNode()
     node.run("LPOP list")
-    node.run("MULTI", "INCR n", "EXEC", connection=2)
+    node.run(f"RAFTKV.ONCE {SESSION} 2 1 INCR n", connection=2)
     restored = node.replica.applied_index
     node.run("BLPOP list 0", connection=3)
     node.router.fenced("replaced", node.now_ms)
     node.router.settle("replaced", restored, node.now_ms)
-    assert codes([node.answers(number)[-1] for number in (1, 2, 3)]) == [b"a", [2], "CLUSTERDOWN"]
+    assert codes([node.answers(number)[-1] for number in (1, 2, 3)]) == [b"a", 2, "CLUSTERDOWN"]
+
+
+@pytest.mark.parametrize("commands", [["RPUSH list c"], ["MULTI", "INCR n", "EXEC"], ["LPOP nothing"]])
+def test_a_write_that_a_redis_client_would_send_again_does_not_wait_for_the_successor(commands):
+    node = HoldingNode()
+    node.run(*commands)
+    assert not node.router.fenced("replaced", node.now_ms)
+    assert codes(node.answers(1))[-1] == "UNCERTAIN"
 
 
 def test_only_pops_and_sessions_wait_for_the_successor_beyond_the_timeout():
