@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftkv.backup.archive import no_progress
 from raftkv.backup.location import locate
-from raftkv.continuous import takeover
+from raftkv.continuous import catalog, takeover
 from raftkv.continuous.automatic import find_newest
 from raftkv.continuous.claims import check_claim, claim_above, list_claims, write_claim
 from raftkv.continuous.replay import header_of
@@ -38,6 +38,27 @@ def test_a_start_that_cannot_use_the_backup_fences_no_node():
     with pytest.raises(BackupError, match="damaged"):
         take_over(old.bucket)
     assert list_claims(old.bucket.root) == [old.claim]
+
+
+def test_the_pause_does_not_include_the_retries_for_a_failing_file_of_an_earlier_run(monkeypatch):
+    old = Claimant()
+    old.pieces(2)
+    old.back_up()
+    take_over(old.bucket)
+    earlier = catalog.Catalog(old.bucket.root, None)
+    failing = next(name for name, manifest in earlier.manifests.items() if manifest.source.cluster_id != "ee" * 16)
+    find_manifest, attempts = catalog.find_manifest, []
+
+    def fail(location):
+        if str(location).endswith(failing):
+            attempts.append(location)
+            raise BackupError("InternalError") from OSError()
+        return find_manifest(location)
+
+    monkeypatch.setattr(catalog, "find_manifest", fail)
+    before_fence = catalog.Catalog(old.bucket.root, None)
+    assert catalog.Catalog(old.bucket.root, None, earlier=before_fence).unanswered == [failing]
+    assert len(attempts) == 1
 
 
 def test_a_start_that_is_replaced_as_it_publishes_fails():
