@@ -1,6 +1,8 @@
 """How an ephemeral node that joined gives up its place as it closes. Its incarnation can never vote again.
 
-- A voter becomes a learner. The next node of its name replaces it and is promoted, under a leader of any release.
+- A voter becomes a learner. The next node of its name replaces it and is promoted.
+- A standby that an operator promoted keeps its vote while voters with disks are a majority. Its successor asks to be a
+  standby, and would become one under a leader of an older release, or once the autopilot has removed the learner.
 - A standby leaves the cluster. If it is one only because an operator demoted it, it stays, so that its successor is a
   standby too.
 - The node keeps running until the change is committed, because the change may need its acknowledgements. It waits
@@ -73,12 +75,20 @@ class Leaving:
         if self._request is None or self._is_done or self._kind(self._replica.node) is MemberKind.INITIAL:
             return True
         if self._started_ms is None:
+            if self._request.standby and self._may_keep_vote():
+                return True
             self._started_ms = self._ask_at_ms = now_ms
         if now_ms >= self._ask_at_ms:
             self._ask_at_ms = now_ms + ASK_MS
             timeout_ms = LEADERLESS_TIMEOUT_MS if self._replica.raft.leader is None else LEAVE_TIMEOUT_MS
             self._is_done = now_ms - self._started_ms >= timeout_ms or not self._ask(self._request)
         return self._is_done
+
+    def _may_keep_vote(self) -> bool:
+        raft = self._replica.raft
+        others = (node for node in raft.view.voting if node != raft.node)
+        with_disks = {node: 1 for node in others if (health := self._health(node)) is not None and not health.ephemeral}
+        return raft.node in raft.configuration.voters and raft.view.agreed(with_disks) >= 1
 
     def _ask(self, request: LeaveRequest) -> bool:
         """Send `request` to every voter, since any may lead next. Return whether an answer is worth waiting for."""

@@ -125,6 +125,16 @@ def test_a_standby_leaves_only_if_it_is_ephemeral():
         assert scene.configuration.learners == ("n3",)
 
 
+def test_a_promoted_standby_keeps_its_vote_beside_a_majority_with_disks():
+    with running(2) as scene:
+        standby = scene.join("n3", standby=True)
+        scene.leader.replica.propose_change(Change(voters=(Member("n3"),)))
+        scene.run(1_000)
+        scene.close(standby)
+        scene.run(10_000)
+        assert scene.configuration.voters == ("n1", "n2", "n3")
+
+
 def test_a_role_that_an_operator_gave_outlasts_a_restart():
     with running(1) as scene:
         visitors = scene.join("n2", standby=True), scene.join("n3")
