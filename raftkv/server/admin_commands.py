@@ -108,6 +108,8 @@ class AdminCommands:
 
     def _has_left(self, name: NodeId) -> bool:
         """Return whether `name` is a former standby. An ephemeral one leaves before a script can remove it."""
+        if self._replica.machine.shards is not None:  # it may have become a voter of another group
+            return False
         raft = self._replica.raft
         return raft.view.member(name) is None and name in raft.membership.recent_standbys()
 

@@ -55,6 +55,9 @@ def test_each_harm_stops_the_command_before_it_changes_anything(make_sharded, tm
         plain.close()
         run(cluster.url, "shard", "add", "n2", *options)
     assert [*groups(cluster).values()] == [["n1"], ["n2"]]
+    run(
+        cluster.url, "member", "remove", "n2", "--group", "home", code=1
+    )  # a former standby of home, but it has not left
 
 
 def test_voters_of_home_split_the_largest_group_although_each_run_is_interrupted(make_sharded, monkeypatch):
