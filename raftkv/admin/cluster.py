@@ -252,7 +252,8 @@ class Admin:
         if all(("remove", node.name) in steps for node in before.nodes if is_client_port(node.client)):
             return await_change(self._status_before_stop, begun, steps, timeout_s, poll_s=0.001)
         after = await_change(self._status_after_change, begun, steps, timeout_s)
-        if replaced := [name for verb, name in steps if verb == "replace" and name in before.voters]:
+        standbys = {node.name for node in before.nodes if node.membership == "standby"}
+        if replaced := [name for verb, name in steps if verb == "replace" and name not in standbys]:
             return await_votes(self._status_after_change, after, replaced, self.reporter)
         return after
 

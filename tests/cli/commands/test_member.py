@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+from contextlib import closing
 from itertools import repeat
 
 import msgspec
@@ -106,6 +107,19 @@ def test_a_standby_that_has_left_can_still_be_removed_but_an_unknown_name_cannot
     assert (done.exit_code, done.stdout) == (0, "done; voters: n1, n2, n3\n")
     assert mixed.run("member remove web n9").exit_code == 1
     assert (mixed.run("member remove web n3").exit_code, mixed.voters()) == (0, ["n1", "n2"])
+
+
+@pytest.mark.long
+def test_replacing_a_node_that_gave_up_its_vote_waits_until_it_votes(mixed, tmp_path):
+    leader = mixed.nodes["n1"]
+    peer, contact = f"{HOST}:{Ports.free(1).peer[0]}", leader.status().node("n1").peer
+    settings = {"name": "web", "client": None, "peer": peer, "join": contact, "secret": SECRET}
+    with Node(None, **settings):
+        wait_until("web to vote", lambda: "web" in leader.status().counting_voters)
+    wait_until("web to give up its vote", lambda: "web" not in leader.status().voters)
+    with closing(Node(tmp_path / "web", **settings).start(serving=False)):
+        wait_until("the replacement", lambda: not mixed.run("member replace web").exit_code)
+        assert "web" in leader.status().voters
 
 
 def test_a_former_standby_is_known_after_log_compaction():
