@@ -6,6 +6,7 @@ Commands beyond the plain reads are optional, because old servers lack them and 
 from __future__ import annotations
 
 import re
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from itertools import islice
@@ -158,11 +159,12 @@ class Source:
         prediction = OrderedPageSize(self.free_bytes, length, size, self._free_bytes)
         return OrderedPages(self.call, key, prediction, self._run_page_script, length)
 
-    def _run_page_script(self, *arguments: Argument) -> list[Any] | None:
+    def _run_page_script(self, key: bytes, *arguments: Argument) -> list[Any] | None:
         if self.denials.refuses_script:
             return None
+        has_memory_limit = self._free_bytes < sys.maxsize
         try:
-            return [*self.call("EVAL_RO", SCRIPT, 1, *arguments)]
+            return [*self.call("EVAL_RO", SCRIPT, 1, key, int(has_memory_limit), *arguments)]
         except ReplyError as error:
             self.denials.add_script_error(error)
             return None

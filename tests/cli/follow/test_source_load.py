@@ -2,6 +2,7 @@
 
 import os
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -241,6 +242,20 @@ def test_a_small_page_runs_no_full_garbage_collection(tmp_path):
         server.call("EVAL", "local garbage = string.rep('x', 1e7); collectgarbage()", 0)
         assert read_all(source, "stream") == [b"v"]
         assert ServerInfo(server.call("INFO", "memory")).number("used_memory_lua") > 1e7
+
+
+@pytest.mark.skipif(not os.environ.get("NEWER_REDIS_SERVERS"), reason="NEWER_REDIS_SERVERS is not set")
+def test_the_garbage_of_pages_evicts_no_key_beside_many_cached_scripts(tmp_path, monkeypatch):
+    redis_8 = Path(os.environ["NEWER_REDIS_SERVERS"].split(":")[0])
+    monkeypatch.setenv("PATH", str(redis_8.parent), prepend=os.pathsep)
+    with running_redis(tmp_path) as server, measured_source(server) as (source, _):
+        server.pipeline([("SCRIPT", "LOAD", f"return redis.call('GET', 'k{number}')") for number in range(60_000)])
+        server.pipeline([("RPUSH", "k", os.urandom(2000)) for _ in range(6000)])
+        server.call("EVAL", "collectgarbage()", 0)
+        used = ServerInfo(server.call("INFO", "memory")).number("used_memory")
+        server.call("CONFIG", "SET", "maxmemory", used + 2_000_000, "maxmemory-policy", "allkeys-lru")
+        assert len(read_all(source, "list")) == 6000
+        assert ServerInfo(server.call("INFO", "stats")).number("evicted_keys") == 0
 
 
 def test_a_key_that_changes_its_type_does_not_count_as_a_refusal_of_the_script(tmp_path):
