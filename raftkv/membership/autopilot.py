@@ -93,7 +93,7 @@ class MemberState(Struct, frozen=True):
         silent_ms: for how long no node has heard it. None leaves only this leader's own count.
         kind: how it was started.
         awaits_vote: it is a learner that has caught up.
-        is_outdated: it runs a release before 0.10.0.
+        is_outdated: it runs a release before 0.10.0, or may return with one.
         has_disk: it is connected, and reports a data directory.
     """
 
@@ -289,7 +289,8 @@ class Autopilot:
             peer, health, kind = progress.get(node), self._health(node), self._attendance.kind(node)
             heard = node == raft.node or (peer is not None and peer.recently_active)
             if health is None:
-                members[node] = MemberState(node in voters, heard, kind=kind)
+                is_outdated = kind is MemberKind.UNKNOWN and bool(raft.view.incarnations[node])
+                members[node] = MemberState(node in voters, heard, kind=kind, is_outdated=is_outdated)
                 continue
             current = (
                 health.quarantined is None and not health.refusing_writes and health.applied + MAX_LAG >= raft.committed

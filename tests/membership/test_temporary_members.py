@@ -212,6 +212,16 @@ def test_a_silent_reader_stays_while_an_older_release_may_lead():
         assert scene.configuration.standbys == ("n3",)
 
 
+@pytest.mark.parametrize(("kind", "standbys"), [(MemberKind.UNKNOWN, ("n4",)), (MemberKind.JOINED, ())])
+def test_a_stopped_voter_keeps_a_silent_reader_only_if_it_ran_an_older_release(kind, standbys):
+    with running(2, remove_reader_after_ms=3_000) as scene:
+        voter = scene.join("n3", kind)
+        scene.join("n4", MemberKind.READER, standby=True).kill()
+        voter.kill()
+        scene.run(8_000)
+        assert scene.configuration.standbys == standbys
+
+
 def test_silence_adds_up_across_restarts_without_the_time_between():
     with running(1, remove_after_ms=10_000) as scene:
         scene.join("n2", MemberKind.JOINED, standby=True).kill()
