@@ -92,6 +92,10 @@ class RemoteDirectory:
         other._retries = retries
         return other
 
+    def with_brief_retries(self) -> Self:
+        """Like `with_retries`, but change only for how long requests are repeated."""
+        return self.with_retries(self._retries._replace(brief=True))
+
     def disconnect(self) -> None:
         """Do nothing: fsspec has no method for this, and a file system disconnects when it is collected."""
 

@@ -29,6 +29,8 @@ _FIRST_PAUSE_S: Final = 0.1
 _LONGEST_PAUSE_S: Final = 2.0
 _TRANSIENT_STATUSES: Final = (408, 429, 500, 502, 503, 504)
 _TRANSIENT_CODES: Final = ("SlowDown", "InternalError", "RequestTimeout", "OperationAborted", "ThrottlingException")
+_CLEAN_UP_METHODS: Final = ("delete_object", "abort_multipart_upload")
+"""Their failure only leaves garbage, so they must not delay a start or an exit."""
 _NOT_CONNECTED: Final = (ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError)
 
 _Result = TypeVar("_Result")
@@ -54,7 +56,7 @@ class Bucket:
                 return self._call_once(method, body, parameters)
             except Exception as error:
                 first_failure_s = first_failure_s or time.monotonic()
-                left_s = first_failure_s + self._retry_s(error) - time.monotonic()
+                left_s = first_failure_s + self._retry_s(method, error) - time.monotonic()
                 if left_s <= 0:
                     raise
                 self._retries.on_retry(describe(error))
@@ -62,9 +64,10 @@ class Bucket:
                     raise
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
-    def _retry_s(self, error: Exception) -> float:
+    def _retry_s(self, method: str, error: Exception) -> float:
         """Return how long to repeat a request that fails with `error`."""
-        limit_s = transfers.BRIEF_RETRY_S if self._retries.brief else transfers.RETRY_S
+        is_brief = self._retries.brief or method in _CLEAN_UP_METHODS
+        limit_s = transfers.BRIEF_RETRY_S if is_brief else transfers.RETRY_S
         code, is_throttled = s3_error_code(error), "reduce your request rate" in str(error)
         if is_throttled or s3_status(error) in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES:
             return limit_s

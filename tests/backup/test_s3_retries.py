@@ -8,8 +8,10 @@ import pytest
 
 from raftkv.backup.location import is_archived, limit_retries, locate, reported
 from raftkv.backup.transfers import BRIEF_RETRY_S, RETRY_S
+from raftkv.continuous.catalog import Catalog
 from raftkv.errors import BackupError
 from raftkv_bench.systems.s3_server import _error, _Handler
+from tests.continuous.model import Cluster
 from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.long
@@ -51,10 +53,11 @@ def failure_of(call, *arguments):
 
 def test_every_request_outlasts_a_series_of_transient_errors(s3, location):
     transient = [UNAVAILABLE, _error(500, "InternalError"), (502, b""), (504, b""), (429, b"")]
-    waiting, execute = [*transient, _error(400, "RequestTimeout"), None] * 4, s3.execute
+    waiting, execute = [*transient, _error(400, "RequestTimeout"), None] * 3, s3.execute
     s3.execute = lambda *request: waiting.pop(0) or execute(*request)
     location.put("file", b"data")
     assert (location.names(), location.get("file")) == (["file"], b"data")
+    waiting += [*transient[:3], None]
     location.delete("file")
     assert (waiting, s3.objects) == ([], {})
 
@@ -63,6 +66,25 @@ def test_every_request_outlasts_a_series_of_transient_errors(s3, location):
 def test_retries_end_at_their_limit_with_the_code_of_the_store(s3, location, clock, brief, limit_s):
     s3.execute = lambda *request: UNAVAILABLE
     assert "ServiceUnavailable" in str(failure_of(limit_retries(location, brief=brief).child("log").names))
+    assert clock.slept_s == pytest.approx(limit_s, abs=0.01)
+
+
+def test_a_deletion_is_repeated_only_briefly(s3, location, clock):
+    s3.execute = lambda *request: UNAVAILABLE
+    failure_of(location.delete, "file")
+    assert clock.slept_s == pytest.approx(BRIEF_RETRY_S, abs=0.01)
+
+
+@pytest.mark.parametrize(("pick", "limit_s"), [(min, BRIEF_RETRY_S), (max, BRIEF_RETRY_S + RETRY_S)])
+def test_only_the_newest_manifest_is_retried_for_long(s3, location, clock, pick, limit_s):
+    cluster = Cluster()
+    cluster.bucket.root = location
+    for _ in range(2):
+        cluster.pieces(1)
+        cluster.back_up()
+    failing, execute = pick(Catalog(location, None).manifests), s3.execute
+    s3.execute = lambda *request: UNAVAILABLE if f"{failing}/manifest" in str(request) else execute(*request)
+    assert Catalog(location, None).unanswered == [failing]
     assert clock.slept_s == pytest.approx(limit_s, abs=0.01)
 
 
