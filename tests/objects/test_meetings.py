@@ -192,3 +192,18 @@ def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, 
         assert not started.done()
         reader.close()
         assert serves(started.result())
+
+
+def test_a_wiped_founder_does_not_wait_for_a_reader_that_never_got_any_data(site, monkeypatch):
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 2.0)
+    one, two = start_pair(site)
+    eventually(lambda: serves(one))
+    two.close()
+    one.close()
+    one.start(serving=False)
+    with monkeypatch.context() as patch:
+        patch.setattr(Node, "_READER", True)
+        reader = site.node("n3", data_dir=None, join=site.peers["n1"], standby=True).start(serving=False)
+    eventually(lambda: "n1" in status(reader).report.connected_peers)
+    wipe(site, one)
+    assert serves(site.node(listens=True, timeout=20).start())
