@@ -10,7 +10,8 @@
   it instead, so it has the usual one while they may lead.
 - A missing ephemeral voter that joined becomes a learner, and is promoted again if it returns. It may only be cut off,
   and hold a copy that is needed later. So it keeps its vote unless the minimum of voters run with disks, or another such
-  node waits for a vote. That one is not promoted first, so dead ones cannot pile up.
+  node waits for a vote. That one is not promoted first, so dead ones cannot pile up. Beside a voter of an older release,
+  only the second reason counts: as the leader, that voter would not give a promoted standby its vote back.
 - Leadership moves only to a voter that has been healthy for `move_after_ms`: it responds, has a state and nearly the
   whole log, accepts writes, and has no slow disk. It moves if that voter has a higher priority, or if the leader's disk
   has been much slower than the fastest one for the same time. The threshold for a successor is stricter than the one
@@ -168,13 +169,13 @@ class AutopilotPolicy:
         """Yield a removal or demotion for each missing member, the longest silent first."""
         voters = sum(state.votes for state in members.values())
         waiting = any(state.awaits_vote and state.kind.is_temporary for state in members.values())
-        readers_return = not any(state.votes and state.is_outdated for state in members.values())
+        all_upgraded = not any(state.votes and state.is_outdated for state in members.values())
         settings = self._settings
         lasting = sum(
             state.fit and state.has_disk and now_ms - self._heard_ms[node] < MISSING_MS
             for node, state in members.items()
         )
-        may_demote = (voters if waiting else lasting) >= settings.min_voters
+        may_demote = (voters if waiting else lasting) >= settings.min_voters and (waiting or all_upgraded)
         for node, heard_ms in sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0])):
             state, missed_ms = members[node], now_ms - heard_ms
             if missed_ms < MISSING_MS:
@@ -187,7 +188,7 @@ class AutopilotPolicy:
                 yield Step(REMOVE, node, f"{reason}, but at least {settings.min_voters} voters must remain", None)
             else:
                 grace_ms = settings.remove_after_ms
-                if state.kind is MemberKind.READER and readers_return:
+                if state.kind is MemberKind.READER and all_upgraded:
                     grace_ms = min(grace_ms, settings.remove_reader_after_ms)
                 yield Step(REMOVE, node, reason, max(0, grace_ms - silent_ms))
 

@@ -135,6 +135,14 @@ def test_a_promoted_standby_keeps_its_vote_beside_a_majority_with_disks():
         assert scene.configuration.voters == ("n1", "n2", "n3")
 
 
+def test_a_killed_voter_keeps_its_vote_while_an_older_release_may_lead():
+    with running(3) as scene:
+        scene.join("n4", MemberKind.UNKNOWN)
+        scene.join("n5").kill()
+        scene.run(6_000)
+        assert "n5" in scene.configuration.voters
+
+
 def test_a_role_that_an_operator_gave_outlasts_a_restart():
     with running(1) as scene:
         visitors = scene.join("n2", standby=True), scene.join("n3")
