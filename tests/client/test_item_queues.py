@@ -75,10 +75,12 @@ async def test_a_batch_keeps_its_places_for_one_more_run():
 
 
 @in_a_loop
-async def test_a_rerun_that_no_longer_writes_lets_others_go_on():
+async def test_a_rerun_that_loses_again_or_no_longer_writes_lets_others_go_on():
     first, *_ = everyone = [contender(*items) for items in ([A], [A], [A], [])]
     reads = [asyncio.create_task(read(each, A)) for each in everyone]
-    assert await are_done(*reads) == [True, False, False, False]
+    await are_done()
+    first.dismiss_newcomers()
+    assert await are_done(*reads) == [True, False, False, True]
     first.leave_all(set())
     assert all(await are_done(*reads))
 
