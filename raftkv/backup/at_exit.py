@@ -43,7 +43,7 @@ def child_environment() -> dict[str, str]:
                 name = f"FSSPEC_{protocol.upper()}"
                 environment[name] = text
                 for option in options:
-                    environment.pop(f"{name}_{option.upper()}", None)  # it would take precedence
+                    environment.pop(f"{name}_{str(option).upper()}", None)  # it would take precedence
     return environment
 
 

@@ -50,3 +50,8 @@ def test_options_in_memory_replace_those_of_the_environment(monkeypatch):
     read_by_child = {}
     fsspec.config.set_conf_env(read_by_child, child_environment())
     assert read_by_child["gs"] == {"token": "anon", "timeout": 5}
+
+
+def test_an_option_whose_name_is_no_string_does_not_prevent_the_upload(monkeypatch):
+    monkeypatch.setitem(fsspec.config.conf, "other", {1: 2})
+    assert "FSSPEC_OTHER" in child_environment()
