@@ -56,9 +56,9 @@ def _checked_change(fleet, verb, name, host):
 
 
 def _run(fleet, verb, name):
-    servers, peer = fleet.servers(), fleet.names[name]
+    servers, peer = fleet.servers(), fleet.names.get(name)  # a reader has no known address
     others = [host for host in servers if host.name != name and "syncobj" in host.traits]
-    if others and verb in ("add", "remove"):
+    if others and peer and verb in ("add", "remove"):
         code, text = fleet.shell.run("syncobj_admin", "-conn", others[0].peer, f"-{verb}", peer)
         return {"SUCCESS": 0, "FAIL": 1}.get(text.partition(" ")[0], UNKNOWN) if code == 0 else code, text
     member = f"{name}={peer}" if verb == "add" else name

@@ -31,13 +31,18 @@ class _Repair:
 
     def run(self):
         fleet = self._fleet
-        for _ in range(MAX_REMEDIES):
-            if not (fleet.wait(self._advance, interval_s=0.7) or self._upgrade()) or self._is_done:
-                break
+        self._apply_remedies()
+        if not self._is_done and self._upgrade():
+            self._apply_remedies()
         if not self._is_done:
             for host, text in self._heard:
                 fleet.shell.comment(f"  {host.name} says: {text}")
             fleet.violate(rules.RECOVERS, "following the advice does not bring the cluster back")
+
+    def _apply_remedies(self):
+        for _ in range(MAX_REMEDIES):
+            if not self._fleet.wait(self._advance, interval_s=0.7) or self._is_done:
+                return
 
     def _advance(self):
         """Finish, or apply one remedy. Return whether that was possible."""
