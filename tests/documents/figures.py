@@ -9,7 +9,7 @@ from pathlib import Path
 
 from raftkv_bench.results import read
 from raftkv_bench.tables import marks, number
-from raftkv_bench.workloads import continuous_backup, isolation, shared_connection, takeover, transactions
+from raftkv_bench.workloads import continuous_backup, idle_syncobj, isolation, shared_connection, takeover, transactions
 
 ROOT = Path(__file__).resolve().parents[2]
 FIGURE = r"(\d(?:[\d,.]*\d)?[*†]*)"
@@ -248,6 +248,11 @@ def local_reads():
         yield Quote(f"| {row} |" + " {} million |" * 2, millions(rate()), millions(rate("PySyncObj")))
 
 
+def idle_syncobjs():
+    shares = [median("idle-syncobj", idle_syncobj.TITLE, label) for label in (idle_syncobj.OURS, idle_syncobj.THEIRS)]
+    yield Quote("together use {}% of a core, and {}% on PySyncObj", *shares)
+
+
 def dict_transactions():
     def cost(name):
         return median("dict", transactions.COSTS, transactions.label(name, 10_000, "CPU time"))
@@ -318,6 +323,7 @@ PAGES = {
         dict_writes,
         large_dict,
         local_reads,
+        idle_syncobjs,
         dict_transactions,
         files_and_coordination,
         heavy_load,
