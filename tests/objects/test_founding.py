@@ -199,6 +199,17 @@ def test_settings_may_still_name_a_removed_member(site):
     assert serves(site.node(cluster={name: site.peers[name] for name in ("n1", "n2")}).start())
 
 
+@pytest.mark.parametrize("compact_entries", [1, 10_000])
+def test_a_founder_whose_standby_has_left_only_warns_of_new_names(site, compact_entries):
+    """Under 0.9.0 the standby stayed a member, so the founder started with any `cluster`."""
+    with site.node(compact_entries=compact_entries) as node:
+        site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start().close()
+        eventually(lambda: [member["name"] for member in status(node)["nodes"]] == ["n1"])
+    with capture_logs() as logs:
+        assert serves(site.node(cluster=site.peers).start())
+    assert [event["members"] for event in logs if event["event"] == "members_ignored"] == [["n2", "n3"]]
+
+
 @pytest.mark.parametrize("advertised", [None, "db.example:7001"])
 def test_a_reachable_client_port_is_warned_of_despite_a_secret(site, advertised):
     """An embedded node warns like any other; one on loopback does not."""
