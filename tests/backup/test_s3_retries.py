@@ -88,6 +88,12 @@ def test_only_the_newest_manifest_is_retried_for_long(s3, location, clock, pick,
     assert clock.slept_s == pytest.approx(limit_s, abs=0.01)
 
 
+def test_mutant_every_manifest_counts_as_superseded(s3, location, clock, monkeypatch):
+    monkeypatch.setattr(Catalog, "_is_superseded", lambda catalog, backup: True)
+    with pytest.raises(AssertionError):
+        test_only_the_newest_manifest_is_retried_for_long(s3, location, clock, max, BRIEF_RETRY_S + RETRY_S)
+
+
 def test_a_caller_that_has_stopped_sends_no_further_request(s3):
     """An abandoned start would write its claim later, and fence the running instance."""
     reasons, execute = [], s3.execute

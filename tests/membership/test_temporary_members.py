@@ -135,6 +135,16 @@ def test_a_promoted_standby_keeps_its_vote_beside_a_majority_with_disks():
         assert scene.configuration.voters == ("n1", "n2", "n3")
 
 
+def test_a_promoted_standby_gives_up_a_vote_that_the_majority_needs():
+    with running(1) as scene:
+        standby = scene.join("n2", standby=True)
+        scene.leader.replica.propose_change(Change(voters=(Member("n2"),)))
+        scene.until(lambda: scene.configuration.voters == ("n1", "n2"))
+        scene.run(1_000)
+        scene.close(standby)
+        assert scene.configuration.voters == ("n1",)
+
+
 def test_a_killed_voter_keeps_its_vote_while_an_older_release_may_lead():
     with running(3) as scene:
         scene.join("n4", MemberKind.UNKNOWN)

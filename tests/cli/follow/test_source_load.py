@@ -13,7 +13,7 @@ from raftkv.admin.redis_import.follow.moving_lists import aligned_pages
 from raftkv.admin.redis_import.free_memory import free_bytes
 from raftkv.admin.redis_import.page_sizes import PAGE_BYTES
 from raftkv.admin.redis_import.server_info import ServerInfo
-from raftkv.admin.redis_import.source import Source, parse_source_url
+from raftkv.admin.redis_import.source import SCRIPT, Source, parse_source_url
 from raftkv.admin.redis_import.streams import entries_of
 from raftkv.client.pool import Connection
 from raftkv.errors import ReplyError
@@ -256,6 +256,14 @@ def test_the_garbage_of_pages_evicts_no_key_beside_many_cached_scripts(tmp_path,
         server.call("CONFIG", "SET", "maxmemory", used + 2_000_000, "maxmemory-policy", "allkeys-lru")
         assert len(read_all(source, "list")) == 6000
         assert ServerInfo(server.call("INFO", "stats")).number("evicted_keys") == 0
+
+
+@pytest.mark.skipif(not os.environ.get("NEWER_REDIS_SERVERS"), reason="NEWER_REDIS_SERVERS is not set")
+def test_mutant_pages_never_run_a_full_garbage_collection(tmp_path, monkeypatch):
+    mutant = SCRIPT.replace(b"if has_memory_limit and", b"if false and")
+    monkeypatch.setattr("raftkv.admin.redis_import.source.SCRIPT", mutant)
+    with pytest.raises(AssertionError):
+        test_the_garbage_of_pages_evicts_no_key_beside_many_cached_scripts(tmp_path, monkeypatch)
 
 
 def test_a_key_that_changes_its_type_does_not_count_as_a_refusal_of_the_script(tmp_path):
