@@ -12,7 +12,8 @@ SCENARIOS = {
     "until not_admitted n3; member remove n3; until stopped n3",
     "founder-and-joiner-are-wiped": f"{_GROWN}; kill n3; wipe n1 n2; start n1 n2; until following n2; start n3; "
     "until refused n3; settle; repair",
-    "majority-is-wiped": f"{_THREE}; found n1 n2 n3; wipe n2 n3; start n2 n3; settle; repair",
+    # A surviving leader keeps its role for a moment, and only the reports of nodes without a leader are checked.
+    "majority-is-wiped": f"{_THREE}; found n1 n2 n3; lead n2; wipe n2 n3; start n2 n3; settle; repair",
     "only-a-standby-has-data": f"{_THREE}; found n1 n2; standby n3; start n3; until standby n3; write; wipe n1 n2; "
     "start n1 n2; settle; repair",
     "members-have-no-client-port": "install n1; install n2 embedded portless; install n3 embedded portless; "
