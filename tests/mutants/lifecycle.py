@@ -83,13 +83,13 @@ def a_leader_confirms_a_departure_before_it_is_committed(patch: pytest.MonkeyPat
 def a_leader_promotes_a_closing_node(patch: pytest.MonkeyPatch) -> None:
     """Every learner that has caught up is promoted."""
     patch.setattr(NodeAssembly, "_may_promote", lambda self, node: True)
+    patch.setattr(LeavingChecker, "sends", lambda self, node, message: None)  # leave the verdict to the test
 
 
 @plant("leaver-has-no-vote", by=Checks((temporary.test_a_promoted_standby_gives_up_a_vote_that_the_majority_needs,)))
 def a_promoted_standby_always_keeps_its_vote(patch: pytest.MonkeyPatch) -> None:
     """It closes as a voter even if the others are no majority."""
     patch.setattr(Leaving, "_may_keep_vote", lambda self: True)
-    patch.setattr(LeavingChecker, "sends", lambda self, node, message: None)  # leave the verdict to the test
 
 
 @plant("ephemeral-voters-bounded", by=Checks((partial(temporary.test_killed_voters_do_not_pile_up, 3),)))

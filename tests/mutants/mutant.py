@@ -205,8 +205,8 @@ class Checks:
         return any(rule == _name(check) for check in self.checks)
 
 
-FAILURES = (AssertionError, RaftkvError, Violation, pytest.fail.Exception)
-"""How a test fails: an assertion, an error of the product or of a checker, or an expected error that was not raised."""
+FAILURES = (AssertionError, RaftkvError, pytest.fail.Exception)
+"""The ways in which a test fails: an assertion, an error of the product, or an expected error that was not raised."""
 
 
 def _name(check: Callable[..., object]) -> str:
