@@ -230,10 +230,13 @@ def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
         is_latest = before is None or before.order <= _order_of(base, offset_ms)
         if is_latest and wall_ms <= base.created_ms:  # nothing was written between the two
             return _only(base)
-    if before is not None and before.clock_ms == clock_ms and not log.is_torn(before):  # the end of a listed period
-        return follow_parents(log, before, Place(before.last))
     last = max([0 if before is None else before.last, *(base.index for base in earlier)])
-    if later or any(base.index > last for base in log.bases):
+    has_gap = bool(later) or any(base.index > last for base in log.bases)
+    if before is not None and before.clock_ms == clock_ms and not log.is_torn(before):  # the end of a listed period
+        if has_gap:
+            warn(f"the log has a gap after entry {before.last}, so later writes in the same millisecond may be missing")
+        return follow_parents(log, before, Place(before.last))
+    if has_gap:
         raise Break(problem, last)
     warn(f"the backup ends before {time}: the cluster was idle, or did not upload its last writes")
     return _plan_end(log, warn)

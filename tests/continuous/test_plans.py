@@ -115,6 +115,22 @@ def test_a_gap_is_an_error_until_a_full_backup_covers_it():
         cluster.bucket.restored(Time(before.clock_ms + 1500))
 
 
+@pytest.mark.parametrize("after_gap", [Cluster.back_up, Cluster.upload])
+def test_the_last_millisecond_before_a_gap_is_restored_with_a_warning(after_gap):
+    cluster, warnings = Cluster(), []
+    [last] = cluster.pieces(1)
+    state = cluster.state
+    assert cluster.bucket.restored(Time(last.clock_ms), warnings=warnings) == state
+    assert not warnings
+    cluster.write(after_ms=0)
+    cluster.write()
+    cluster.purge()
+    after_gap(cluster)
+    assert cluster.bucket.restored(Time(last.clock_ms), warnings=warnings) == state
+    [warning] = warnings
+    assert f"after entry {last.last}" in warning
+
+
 def test_a_replay_with_another_digest_is_refused():
     cluster = Cluster()
     cluster.write()
