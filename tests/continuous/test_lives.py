@@ -1,6 +1,10 @@
 """A sample of the backup's simulation."""
 
 import io
+import os
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -24,3 +28,19 @@ def test_a_seed_repeats_its_life():
     for trace in traces:
         Life(1, trace).run()
     assert traces[0].getvalue() == traces[1].getvalue() != ""
+
+
+def test_a_seed_repeats_its_life_with_any_hash_seed():
+    command = [sys.executable, "-m", "tests.continuous.simulation", "--seeds=1", "--first=10000358", "--trace"]
+    traces = {
+        subprocess.check_output(command, cwd=Path(__file__).parents[2], env=os.environ | {"PYTHONHASHSEED": seed})
+        for seed in "123"
+    }
+    assert len(traces) == 1
+
+
+@pytest.mark.parametrize("seed", [10000874, 10001760])
+def test_files_may_be_deleted_from_outside_while_retention_runs(seed):
+    life = Life(seed)
+    life.run()
+    assert any(disk.has_gap for disk in life.disks())

@@ -138,6 +138,10 @@ class Checker:
                 self._faults.append(f"{name} was deleted")  # raising here would look like an error of the store
             self._backups.pop(name, None)
 
+    def release_surplus_backups(self):
+        """Call it before deleting files from outside: retention may already have chosen what it will delete."""
+        self.verified_backups &= self._promised()
+
     def _promised(self):
         tuning = self._life.settings.tuning
         names = [name for name in self._backups if f"bucket/{name}/{MANIFEST_FILE}" in self._store.files]

@@ -228,6 +228,7 @@ class Life:
         if self.fault_rate or self.has_overlapped:
             return
         self._recover(instance)
+        self.checker.release_surplus_backups()
         own = [path for path in self.store.files if instance.disk.id in path]
         for path in self.rng.sample(own, self.rng.choice([1, 2, len(own)])):
             self.trace(f"delete {path}")
