@@ -1,7 +1,12 @@
-"""Helpers that write Markdown."""
+"""Helpers that read and write Markdown."""
 
 import os
 import re
+
+
+def prose(path):
+    """Return a Markdown file without its fenced code blocks."""
+    return re.sub(r"(?ms)^```.*?^```$", "", path.read_text(encoding="utf-8"))
 
 
 def table(header, rows):

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.documents.markdown import prose
+
 ROOT = Path(__file__).resolve().parents[2]
 TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
 FROZEN = (ROOT / "tests/compat/old", ROOT / "raftkv/kv/versions/v1_rules.py")
@@ -14,11 +16,6 @@ FROZEN = (ROOT / "tests/compat/old", ROOT / "raftkv/kv/versions/v1_rules.py")
 def files(*suffixes):
     paths = [*ROOT.iterdir(), *(path for tree in TREES for path in (ROOT / tree).rglob("*"))]
     return [path for path in paths if path.suffix in suffixes and not any(map(path.is_relative_to, FROZEN))]
-
-
-def prose(path):
-    """Return a Markdown file without its fenced code blocks."""
-    return re.sub(r"(?ms)^```.*?^```$", "", path.read_text(encoding="utf-8"))
 
 
 def anchors(path):
@@ -75,6 +72,23 @@ def test_sections_named_in_messages_exist():
     ]
     assert quoted
     assert [(heading, page) for heading, page in quoted if f"# {heading}\n" not in prose(ROOT / page)] == []
+
+
+@pytest.mark.parametrize(
+    ("section", "page"),
+    [
+        ("A second cluster with the same settings", "operations/membership.md"),
+        ("A second cluster with the same settings", "operations/recovery.md"),
+        ("Restoring a node", "operations/backup.md"),
+        ("Restoring a node", "operations/recovery.md"),
+        ("Restore", "operations/backup.md"),
+        ("Restore a cluster that has disks", "operations/bad-release.md"),
+        ("Backups", "guides/pysyncobj.md"),
+    ],
+)
+def test_a_section_that_a_released_error_names_is_on_its_page_or_linked_from_it(section, page):
+    """A released message cannot be edited when its section moves."""
+    assert re.search(rf"(?im)^#+ {section}$|\[{section}\]\(", prose(ROOT / "docs" / page))
 
 
 def test_source_files_named_in_the_manual_exist():

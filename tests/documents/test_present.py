@@ -1,0 +1,33 @@
+"""The users' pages describe the current release. Remarks on older ones belong in the upgrade notes."""
+
+import re
+
+import raftkv
+from tests.documents.markdown import prose
+from tests.documents.pages import ROOT
+
+EXEMPT = {
+    "docs/operations/upgrade-notes.md",
+    "docs/operations/older-upgrades.md",
+    "docs/reference/public-api.md",  # says from which release on the promise has held
+    "docs/performance.md",  # labels each figure with the release that was measured
+}
+
+
+def older_releases_in(text):
+    """Return the numbers of raftkv's earlier releases that stand in a text."""
+    older = set(re.findall(r"(?m)^## (\d+\.\d+\.\d+)", prose(ROOT / "CHANGELOG.md"))) - {raftkv.__version__}
+    return [number for number in re.findall(r"\d+(?:\.\d+)+", text) if number in older]
+
+
+def test_only_the_upgrade_notes_name_an_older_release():
+    pages = [page for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "internals"]
+    found = {page.relative_to(ROOT).as_posix(): older_releases_in(prose(page)) for page in pages}
+    assert {name: numbers for name, numbers in found.items() if numbers and name not in EXEMPT} == {}
+
+
+def test_a_release_is_distinguished_from_addresses_and_other_numbers():
+    assert older_releases_in(f"0.9.0, 10.0.9.0, 0.0.0.0, 0.9 s, {raftkv.__version__} and 0.10.0.") == [
+        "0.9.0",
+        "0.10.0",
+    ]
