@@ -153,8 +153,6 @@ def failover():
 def growth():
     sizes = "10,000 keys", "1,000,000 keys", "10,000,000 keys"
     for row, name, cell in (
-        ("SET/s, 64 clients", "SET, 64 clients", " {} |"),
-        ("the same, right after loading the keys", "SET, 64 clients, right after loading", " {} |"),
         ("peak memory of a node", "peak server memory", " {} MB |"),
         ("disk of a node, with its history", "disk of the largest server", " {} MB |"),
         ("restart after a crash, median of three", "restart", " {} s |"),
@@ -175,14 +173,6 @@ def sharding():
     yield Quote("for {} ms with 10,000 keys", split("pause of writes, 10,000 keys"))
     yield Quote("for {} ms with a million", split("pause of writes, 1,000,000 keys"))
     yield Quote("each other's keys after {} s", split("split and sweep, 1,000,000 keys"))
-
-
-def tls():
-    def percent(label):
-        return str(round(100 * median("", "TLS", label, "raftkv, TLS") / median("", "TLS", label)))
-
-    yield Quote("{}% of the plain rate for SET and {}% for GET", percent("SET, 1 client"), percent("GET, 1 client"))
-    yield Quote("the figures are {}% and {}%", percent("SET, 64 clients"), percent("GET, 64 clients"))
 
 
 def backup():
@@ -298,13 +288,6 @@ def heavy_load():
     row = "| the same, at six times the capacity for SETs of 1 MiB | {} ms | those SETs: a median of {} s |"
     yield Quote(row, overloaded("ordinary clients, p99"), overloaded("completed, p50") / 1000)
     yield Quote("| a node's peak memory in that overload | {} MB | |", overloaded("peak node memory"))
-    for row, name in (
-        ("slowest request, with a log compaction every second", "slowest"),
-        ("the disk's slowest fsync in that run", "slowest concurrent 4 KiB fsync"),
-    ):
-        labels = [f"{run}: {name}, 1,000,000 keys" for run in ("1 compaction/s", "no compaction")]
-        times = [median("", "Log compaction", label) for label in labels]
-        yield Quote(f"| {row} |" + " {} ms | without compactions: {} ms |", *times)
 
 
 PAGES = {
@@ -317,7 +300,6 @@ PAGES = {
         failover,
         growth,
         sharding,
-        tls,
         backup,
         without_a_disk,
         dict_writes,

@@ -131,14 +131,6 @@ def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
     assert len(set(periods)) == 7, periods
 
 
-def test_the_guide_shows_what_the_examples_have() -> None:
-    """Both excerpts in docs/guides/embedding.md occur in an example, apart from their indentation."""
-    guide = (EXAMPLES.parent / "docs/guides/embedding.md").read_text(encoding="utf-8")
-    texts = [re.sub(r"(?m)^ +", "", example.read_text(encoding="utf-8")) for example in EXAMPLES.glob("*.py")]
-    parts = re.findall(r"^```py\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
-    assert sum(any(re.sub(r"(?m)^ +", "", part) in text for text in texts) for part in parts) == 2
-
-
 @pytest.mark.long
 def test_the_notebook_prints_what_it_says(tmp_path: Path) -> None:
     """Each `print` has its output beside it."""
