@@ -56,3 +56,11 @@ def test_the_metrics_generator_finds_every_released_metric():
     released = {re.sub(r"(?<=_seconds)_(bucket|count|sum)$", "", name) for name in released}
     assert "raftkv_has_leader" in released
     assert released - set(metrics_table.metrics()) == set()
+
+
+def test_git_marks_the_generated_pages_and_no_others():
+    lines = (ROOT / ".gitattributes").read_text(encoding="utf-8").splitlines()
+    patterns = [line.split()[0].removeprefix("/") for line in lines if line.endswith(" linguist-generated")]
+    assert [pattern for pattern in patterns if not any(ROOT.glob(pattern))] == []
+    marked = {path for pattern in patterns for path in ROOT.glob(pattern) if path.is_relative_to(ROOT / "docs")}
+    assert marked == {REFERENCE / name for name in GENERATED}
