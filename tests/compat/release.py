@@ -19,6 +19,7 @@ COMMITS = {
     "0.7.1": "1e0f6ae3",
     "0.8.0": "09c1ba23",
     "0.9.0": "d3f578b5",
+    "0.10.0": "f02efab4",
 }
 MACHINE_VERSIONS = {
     "0.1.0": 1,
@@ -31,6 +32,7 @@ MACHINE_VERSIONS = {
     "0.7.1": 7,
     "0.8.0": 7,
     "0.9.0": 8,
+    "0.10.0": 8,
 }
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent

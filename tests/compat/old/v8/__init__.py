@@ -1,1 +1,1 @@
-"""The recorders of release 0.9.0. Their imports name that release's modules."""
+"""The recorders of releases 0.9.0 and 0.10.0. Their imports name those releases' modules."""
