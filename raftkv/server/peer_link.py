@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Callable, Set
+from collections.abc import Callable
 from typing import Protocol
 
 from raftkv.codec.handshake import (
@@ -14,16 +14,12 @@ from raftkv.codec.handshake import (
 )
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Incarnation, NodeId
-from raftkv.server.peer_connection import SILENCE_SECONDS, Connection, ConnectionOwner, Outgoing
+from raftkv.server.peer_connection import CONNECT_SECONDS, SILENCE_SECONDS, Connection, ConnectionOwner, Outgoing
 from raftkv.server.settings import Address
 
 FIRST_RETRY_SECONDS = 0.02
 LAST_RETRY_SECONDS = 0.25
 """The redial delay doubles from the first value to this one. It is cut short when the peer dials this node."""
-MIN_SELDOM_RETRY_SECONDS = 2.0
-MAX_SELDOM_RETRY_SECONDS = 30.0
-"""For the peers that were passed to `PeerNetwork.dial_seldom`, its limit is one second per such peer, within these
-bounds. A few are then found quickly when they return, and many cost little."""
 QUIET_SECONDS = 3.0
 """How long a new member without a vote may be unreachable before that is logged. It may be a reader that is about to
 dial, or a former member in a log that this node is replaying."""
@@ -32,11 +28,19 @@ LINGER_SECONDS = 0.5
 """How long a stopping node waits for its queued messages to leave."""
 
 
+def dial_interval_s(*, is_loopback: bool) -> float:
+    """Return the longest time from the start of one dial to the start of the next, while a member is down.
+
+    An empty or restored node learns of its cluster only by being dialed, so it listens for this long before it serves.
+    On loopback a dial fails at once. Elsewhere it may first have to time out.
+    """
+    return LAST_RETRY_SECONDS + (0.0 if is_loopback else CONNECT_SECONDS)
+
+
 class LinkOwner(ConnectionOwner, Protocol):
     """What a link needs of `peer_transport.PeerNetwork`, which documents these members."""
 
     rng: random.Random
-    seldom: Set[NodeId]
     is_voter: Callable[[NodeId], bool]
     has_leader: Callable[[], bool]
     on_dialed: Callable[[NodeId], None]
@@ -179,13 +183,14 @@ class Link:
                 await self._dial_now.wait()
                 address = self.address
                 continue
+            began_s = time.monotonic()
             connection = await self._use_connection(address)
             if connection.hello is not None:
                 pause = FIRST_RETRY_SECONDS
             else:
                 self._record_failure(address, connection.reason)
                 address = self._other_address if address == self.address else self.address
-            pause = min(pause, self._longest_pause_s)
+            pause = min(pause, self._longest_pause_s(time.monotonic() - began_s))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause * self._network.rng.uniform(0.5, 1.0)):
                     await self._dial_now.wait()
@@ -197,13 +202,14 @@ class Link:
         is_own = self.own_address == self.address and str(self.address) == self._network.info.peer_address
         return is_own and self.incoming is None
 
-    @property
-    def _longest_pause_s(self) -> float:
+    def _longest_pause_s(self, dial_s: float) -> float:
+        """Return the limit on the pause after a dial that took `dial_s`. A dormant peer's uses what the interval leaves."""
         may_found = self.hello is not None and self.hello.is_initial_member  # older releases state it only here
         backs_off = self._network.may_back_off(self.node) and self.incoming is None and not may_found
         if not backs_off:
             return LAST_RETRY_SECONDS
-        return min(MAX_SELDOM_RETRY_SECONDS, max(MIN_SELDOM_RETRY_SECONDS, len(self._network.seldom)))
+        spare_s = dial_interval_s(is_loopback=self.address.is_loopback) - LAST_RETRY_SECONDS - dial_s
+        return max(LAST_RETRY_SECONDS, spare_s)
 
     async def _use_connection(self, address: Address) -> Outgoing:
         """Dial `address`, and return the connection once it has ended."""

@@ -8,7 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.server import peer_link
+from raftkv.server.peer_connection import CONNECT_SECONDS
 from raftkv.server.settings import Address
+from raftkv.server.startup.founding import LOOPBACK_LISTEN_SECONDS, NETWORK_LISTEN_SECONDS
 from tests.server.journal import Journal
 from tests.server.peer_doubles import NOWHERE, Node, Stranger, chunk, close, facts
 
@@ -111,8 +113,7 @@ def test_a_reader_names_the_older_voter_that_does_not_dial_it(run, monkeypatch, 
 
 def test_a_dormant_member_is_dialed_seldom_until_it_is_needed(run, dials, monkeypatch):
     monkeypatch.setattr(peer_link, "FIRST_RETRY_SECONDS", 3600.0)
-    monkeypatch.setattr(peer_link, "MIN_SELDOM_RETRY_SECONDS", 3600.0)
-    monkeypatch.setattr(peer_link, "MAX_SELDOM_RETRY_SECONDS", 3600.0)
+    monkeypatch.setattr(peer_link, "dial_interval_s", lambda is_loopback: 3600.0)
 
     async def main():
         one = Node(facts("n1"))
@@ -127,16 +128,31 @@ def test_a_dormant_member_is_dialed_seldom_until_it_is_needed(run, dials, monkey
     run(main())
 
 
-@pytest.mark.parametrize(("dormant", "limit_s"), [(1, 2), (2, 2), (10, 10), (40, 30)])
-def test_the_backoff_grows_with_the_number_of_dormant_members(run, dormant, limit_s):
+def longest_pause_s(host, dial_s):
+    """Return the longest pause before a dormant member at `host` is dialed again, among 40 of them. Nothing is dialed."""
+
     async def main():
         one = Node(facts("n1"))
-        one.network.dial_seldom({f"n{2 + number}" for number in range(dormant)})
+        one.network.dial_seldom({f"n{2 + number}" for number in range(40)})
         one.network.set_peers({"n2": NOWHERE})
-        assert one.network._links["n2"]._longest_pause_s == limit_s
+        link = one.network._links["n2"]
         await close(one)
+        link.address = Address(host, 1)
+        return link._longest_pause_s(dial_s)
 
-    run(main())
+    return asyncio.run(main())
+
+
+def test_a_dormant_member_is_dialed_while_a_new_node_at_its_address_listens():
+    """A dial may be refused at once, or time out because the machine is down."""
+    for host in ("127.0.0.1", "localhost"):
+        assert longest_pause_s(host, 0) < LOOPBACK_LISTEN_SECONDS
+    for dial_s in (0, 1, CONNECT_SECONDS):
+        assert dial_s + longest_pause_s("192.0.2.1", dial_s) <= NETWORK_LISTEN_SECONDS
+
+
+def test_a_dormant_member_on_another_machine_is_dialed_at_most_once_a_second():
+    assert longest_pause_s("192.0.2.1", 0) / 2 >= 1  # the jitter may halve a pause
 
 
 def test_a_node_at_the_address_of_another_member_warns_once(run, dials):
