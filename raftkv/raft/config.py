@@ -29,6 +29,9 @@ class Config(Struct, frozen=True, kw_only=True):
     forming_ticks: int = 1
     """How long a node without a log waits before it helps to form a new cluster. Members of an existing cluster must
     have time to contact it first."""
+    old_copy_ticks: int | None = None
+    """If set, how long a sole voter that may be an old copy waits before it campaigns. Voters that were added since the
+    copy was made must have time to contact it first."""
     max_append_bytes: int = 1 << 20
     """Maximum payload bytes in one append message. A single larger entry is sent in a message of its own."""
     max_inflight_messages: int = 128

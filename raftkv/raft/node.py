@@ -223,12 +223,16 @@ class Raft:
 
     @property
     def listening_ticks(self) -> int:
-        """The ticks that this node must still wait before it may form a cluster.
+        """The ticks that this node must still wait for other nodes before it may campaign.
 
-        It waits because it may belong to an existing cluster and have lost its data. A sole initial voter does not
-        wait, because it has no peers to hear from.
+        Before it forms a cluster, it waits because it may belong to an existing one and have lost its data. A sole voter
+        waits only if it may be an old copy; see `restored`.
         """
-        return 0 if self.view.formed or len(self.view.voting) == 1 else max(self.config.forming_ticks - self.ticks, 0)
+        if len(self.view.voting) != 1:
+            return 0 if self.view.formed else max(self.config.forming_ticks - self.ticks, 0)
+        if self.restored is None or self.config.old_copy_ticks is None:
+            return 0
+        return max(self.last_led + self.config.old_copy_ticks - self.ticks, 0)
 
     @property
     def election_timeout_ticks(self) -> int:

@@ -10,6 +10,10 @@ it up:
 - It follows a leader and stores entries, but its acknowledgements do not count, because it may have helped to depose
   that leader.
 
+A copy in which the node is the only voter knows no voter to wait for, although others may have been added since. It
+therefore polls every node that it meets, and waits for `Config.old_copy_ticks` before it campaigns. That protects the
+newer voters only if one of them, or one of their learners, answers in time.
+
 The poll cannot reveal a campaign of the node's own that no voter has heard of. It may vote again in that term, because
 the campaign was not won, and ended with its process.
 
@@ -41,6 +45,7 @@ class Restored:
         self._raft = raft
         self._ticks = 0
         self._answered_at: dict[NodeId, int] = {}
+        self._met: set[NodeId] = set()
         self._logs: dict[NodeId, LogReport] = {}
         self._term_floor: Term = raft.term
         """Once every voter has replied, no forgotten vote that may count is from a later term than this."""
@@ -48,19 +53,31 @@ class Restored:
         """The term of the leader, and the index up to which it may rely on this node."""
 
     def tick(self) -> None:
-        """Poll the voters once per heartbeat interval."""
+        """Poll the voters once per heartbeat interval. A sole voter also polls the nodes that it has met."""
         raft = self._raft
         if self._ticks % raft.config.heartbeat_ticks == 0:
-            for voter in sorted(self._voters()):
+            for node in sorted(self._voters() | (self._met if self._is_sole_voter else set())):
                 raft.send(
-                    PreVote(raft.node, voter, raft.term, raft.incarnation, POLL_TERM, raft.log.last, raft.log.last_term)
+                    PreVote(raft.node, node, raft.term, raft.incarnation, POLL_TERM, raft.log.last, raft.log.last_term)
                 )
         self._ticks += 1
 
+    def met(self, node: NodeId) -> None:
+        """Record that `node`, which need not be a member, has connected."""
+        self._met.add(node)
+
+    @property
+    def _is_sole_voter(self) -> bool:
+        return self._raft.view.voting == {self._raft.node}
+
     def observe(self, message: PreVote | PreVoteResponse) -> None:
-        """Record the sender's term and log position. A wiped node is ignored: it cannot speak for its predecessor."""
+        """Record the sender's term and log position.
+
+        A wiped node is ignored, because it cannot speak for its predecessor. A sole voter accepts any answer: its
+        learners may have been replaced and promoted, and their answers can only add voters to wait for.
+        """
         sender = message.sender
-        if sender == self._raft.node or not self._raft.view.knows(sender, message.incarnation):
+        if sender == self._raft.node or not (self._is_sole_voter or self._raft.view.knows(sender, message.incarnation)):
             return
         if sender not in self._answered_at:
             self._term_floor = max(self._term_floor, message.term)

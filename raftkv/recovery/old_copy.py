@@ -186,6 +186,8 @@ class OldCopyGuard:
         for memory in report.peers:
             if (memory.node, memory.incarnation) == (self._raft.node, self._raft.incarnation):
                 self._compare(node, memory)
+        if self._raft.restored is not None:
+            self._raft.restored.met(node)
 
     def peer_lost(self) -> None:
         """Save the peers' positions when a connection breaks, since that peer may come back from an old copy."""

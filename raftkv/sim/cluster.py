@@ -31,6 +31,7 @@ from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, FaultScheduler
 from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
 from raftkv.sim.liveness import RECOVERY_TIMEOUT_MS, LivenessChecker, compare_states
 from raftkv.sim.node import SimNode
+from raftkv.sim.sole_voter import restore_sole_voter
 from raftkv.sim.successors import refound, restore, successor_swarm
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
@@ -263,6 +264,9 @@ class Cluster:
         if self.swarm.notifications:
             self.trace.counts["notifications"] += self.notifications.check()
         self.users.check(self.running)
+        if self.swarm.sole_voter_copy:
+            restore_sole_voter(self.faults, liveness, stream(self.seed, "sole voter"))
+            compare_states(self.nodes, self.checker.model)
         if self.swarm.successor:
             second = Cluster(self.seed, Run(swarm=successor_swarm(self.swarm), node_class=self._node_class), self)
             (refound if self.swarm.successor == "refounding" else restore)(self, second, stream(self.seed, "restarts"))

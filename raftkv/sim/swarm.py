@@ -19,7 +19,7 @@ from raftkv.raft.config import Config
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
 from raftkv.sim.coverage.crash_points import POINTS, Needs, Point
-from raftkv.sim.env.network import NetworkFaults
+from raftkv.sim.env.network import REDIAL_US, NetworkFaults
 from raftkv.sim.environment import Tuning
 from raftkv.sim.workloads.clients import Load
 from raftkv.storage.wal.wal import WalSettings
@@ -41,6 +41,9 @@ PREFERRED_LEADERS = 0.2
 
 SUCCESSORS = 0.12
 """The share of seeds that end with a second cluster on the same machines."""
+
+SOLE_VOTER_COPIES = 0.4
+"""The share of the seeds with operators that end with a copy from when a node was the only voter."""
 
 ADAPTIVE_TIMEOUT = 0.5
 """The share of the seeds with a long election timeout in which it adapts."""
@@ -216,6 +219,8 @@ class Swarm(Struct, frozen=True, kw_only=True):
     small_disks: tuple[str, ...] = ()
     """The nodes whose disks other files fill. They may drop their states at any time, so only they lose data in other
     ways, and only if they are a minority."""
+    sole_voter_copy: bool = False
+    """Whether the run ends with the steps of `sim.sole_voter`."""
 
     @property
     def may_log_long_reads(self) -> bool:
@@ -228,6 +233,9 @@ class Swarm(Struct, frozen=True, kw_only=True):
 def draw_swarm(seed: int, rng: random.Random) -> Swarm:
     """Draw the swarm of `seed`. New features go here, each with its own random stream."""
     swarm = draw_base_swarm(seed, rng)
+    has_operators = swarm.spares > 0 and not swarm.auto_removal
+    if has_operators and not swarm.successor and random.Random(f"sole voter of {seed}").random() < SOLE_VOTER_COPIES:
+        swarm = with_sole_voter_copy(swarm)
     if swarm.outdated:
         swarm = _with_old_version(swarm, seed)
     elif not swarm.load.databases and random.Random(f"expiring pairs of {seed}").random() < EXPIRING_PAIRS:
@@ -263,6 +271,13 @@ def _with_old_version(swarm: Swarm, seed: int) -> Swarm:
     rng = random.Random(f"old version of {seed}")
     version = rng.choice([*range(FIRST_VERSION, MACHINE_VERSION), MACHINE_VERSION - 1])
     return _with_databases_or_scripts(replace(swarm, old_version=version), seed)
+
+
+def with_sole_voter_copy(swarm: Swarm) -> Swarm:
+    """Return `swarm` with the steps of `sim.sole_voter`. Such a copy waits until every peer has dialed it and answered."""
+    wait_ms = REDIAL_US[1] // 1_000 + 300
+    config = replace(swarm.tuning.config, old_copy_ticks=wait_ms // swarm.tuning.replica.tick_ms)
+    return replace(swarm, sole_voter_copy=True, tuning=replace(swarm.tuning, config=config))
 
 
 def with_resenders(swarm: Swarm, timeout_ms: int, max_bytes: int) -> Swarm:

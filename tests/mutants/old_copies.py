@@ -11,6 +11,7 @@ from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.raft import test_restored as core
 from tests.recovery import test_old_copy as guard
+from tests.sim.test_sole_voter import SOLE_VOTER_COPY
 
 _HARM = ("leader completeness", "election safety", "one vote", "log matching", "state machine safety", "no failure")
 
@@ -95,3 +96,15 @@ def a_deposed_leader_ends_the_mark(patch):
 def the_first_append_ends_the_mark(patch):
     """The copy counts before it has the entries that the leader relies on."""
     patch.setattr(Restored, "has_leaders_log", lambda self: self.has_target)
+
+
+@plant("old-copy-sole-voter", by=Simulations(_HARM, SOLE_VOTER_COPY))
+def the_copy_of_a_sole_voter_campaigns_at_once(patch):
+    """It does not wait for the voters that were added since."""
+    patch.setattr(Raft, "listening_ticks", property(lambda self: 0))
+
+
+@plant("old-copy-sole-voter", by=Simulations(_HARM, SOLE_VOTER_COPY))
+def the_copy_of_a_sole_voter_polls_nobody(patch):
+    """It only waits for a leader, which does not contact a removed node."""
+    patch.setattr(Restored, "met", lambda self, node: None)

@@ -3,6 +3,7 @@
 from copy import deepcopy
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv.errors import InvariantBroken
 from raftkv.raft.messages import (
@@ -20,9 +21,10 @@ from raftkv.raft.ready import Role
 from raftkv.raft.restored import POLL_TERM
 from raftkv.raft.types import SnapshotMeta
 from tests.raft.bare import ELECTION, HEARTBEAT, INCARNATIONS, THREE, bare, batch, hears, leading, ticks
-from tests.raft.network import Network, formed
+from tests.raft.network import TEST_CONFIG, Network, formed
 
 FIVE = formed("n1", "n2", "n3", "n4", "n5")
+WAIT = 3 * ELECTION
 
 
 def restored(*terms, **facts):
@@ -34,6 +36,14 @@ def restored(*terms, **facts):
 def answer(sender, term, last_term, last_index, voters=("n1", "n2", "n3"), incarnation=None):
     report = LogReport(last_term, last_index, voters)
     return PreVoteResponse(sender, "n1", term, incarnation or INCARNATIONS[sender], POLL_TERM, False, 0, report)
+
+
+def sole_voter(*learners):
+    """Return the copy of a sole voter that has just started."""
+    config = replace(TEST_CONFIG, old_copy_ticks=WAIT)
+    raft = restored(1, config=config, configuration=formed("n1", learners=learners))
+    raft.look_for_leader()
+    return raft
 
 
 def votes(raft, term, last_term, last_index):
@@ -96,6 +106,49 @@ def test_voters_added_since_the_copy_must_answer():
     hears(raft, answer("n2", 1, 1, 4, FIVE.voters), answer("n3", 1, 1, 4, FIVE.voters))
     assert not votes(raft, 2, 1, 4)
     assert {message.to for message in ticks(raft, HEARTBEAT)} == {"n2", "n3", "n4", "n5"}
+
+
+def test_a_sole_voter_waits_before_it_elects_itself():
+    raft = sole_voter()
+    ticks(raft, WAIT - 1)
+    assert raft.role is Role.FOLLOWER
+    ticks(raft, HEARTBEAT + 1)
+    assert raft.role is Role.LEADER
+
+
+def test_a_sole_voter_that_is_not_marked_does_not_wait():
+    raft = bare(1, config=replace(TEST_CONFIG, old_copy_ticks=WAIT), configuration=formed("n1"))
+    raft.look_for_leader()
+    ticks(raft, HEARTBEAT)
+    assert raft.role is Role.LEADER
+
+
+def test_a_sole_voter_waits_again_after_it_has_heard_a_leader():
+    """The leader has failed before it sent the entries that name the other voters."""
+    raft = sole_voter()
+    ticks(raft, WAIT - 1)
+    hears(raft, Heartbeat("n2", "n1", 2, 102, 5, 1))
+    ticks(raft, WAIT - 1)
+    assert (raft.role, raft.term) == (Role.FOLLOWER, 2)
+
+
+@pytest.mark.parametrize("learners", [(), ("n2",)])
+def test_a_sole_voter_waits_for_the_voters_that_a_peer_reports(learners):
+    """n2 is new, or has replaced the learner that the copy knows."""
+    raft = sole_voter(*learners)
+    raft.restored.met("n2")
+    assert {message.to for message in ticks(raft, HEARTBEAT)} == {"n2"}
+    hears(raft, answer("n2", 2, 2, 9, incarnation=999))
+    assert {message.to for message in ticks(raft, 4 * WAIT)} == {"n2", "n3"}
+    assert raft.role is Role.FOLLOWER
+
+
+def test_a_sole_voter_does_not_wait_for_a_standby_with_a_newer_log():
+    """The operator may go back to a snapshot on purpose."""
+    raft = sole_voter("n2")
+    hears(raft, answer("n2", 1, 1, 9, voters=("n1",)))
+    ticks(raft, WAIT + HEARTBEAT)
+    assert raft.role is Role.LEADER
 
 
 def test_version_1_voters_answer_with_their_pre_votes():
@@ -191,6 +244,12 @@ def test_a_cluster_of_copies_starts_by_itself(names):
     run(network)
     assert all(node.raft.counts and node.machine.index > entry.index for node in network.running)
     assert network.oracle.applied[entry.index] == entry
+
+
+def test_the_error_about_a_lost_commit_does_not_promise_that_an_ephemeral_node_keeps_its_data():
+    raft = bare(1, 1, committed=2)
+    with pytest.raises(InvariantBroken, match="An ephemeral node loses its data"):
+        raft.step(Append("n2", "n1", 2, 102, 1, 1, (batch(2, 2),), 2))
 
 
 @pytest.mark.parametrize("compacted", [False, True])
