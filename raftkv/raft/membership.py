@@ -149,14 +149,18 @@ class Membership:
                 beforehand = 0 if named else start
         return max(beforehand, self.last_including(node, incarnation, last))
 
-    def lists_only_predecessors(self, node: NodeId, incarnation: Incarnation) -> bool:
-        """Return whether the log records other incarnations of `node`, and never this one."""
-        recorded = {
+    def incarnations_of(self, node: NodeId) -> set[Incarnation]:
+        """Return the incarnations that the log records for `node`."""
+        return {
             member.incarnation
             for start, configuration in self._history
             for member in configuration.members
             if start and member.id == node and member.incarnation
         }
+
+    def lists_only_predecessors(self, node: NodeId, incarnation: Incarnation) -> bool:
+        """Return whether the log records other incarnations of `node`, and never this one."""
+        recorded = self.incarnations_of(node)
         return bool(recorded) and incarnation not in recorded
 
     def recent_standbys(self) -> list[NodeId]:

@@ -84,7 +84,9 @@ class Engine:
         self.state = state
         self.conf = conf
         self.ready = False
-        """Whether the state has caught up at least once."""
+        """Whether the state has caught up at least once, and a member that has returned votes again."""
+        self._missing_vote = ""
+        """The last logged reason why the node does not vote."""
         self.replayed = False
         """Whether the state has included all calls that this node knew to be committed, which needs no leader."""
         self._owner_tick = owner_tick
@@ -322,7 +324,7 @@ class Engine:
 
     def _advice(self) -> str:
         """Return what the operator must do before a call can succeed, or "" if nothing is known."""
-        if self.follower.failure is not None or (self.ready and self.has_failed):
+        if self.follower.failure is not None or (self._caught_up and self.has_failed):
             return str(self.follower.failure or self.member.ended)
         if self._keyring.is_locked_out and not self._caught_up:
             return WRONG_PASSWORD
@@ -514,7 +516,7 @@ class Engine:
             self.follower.follow(wait_s)
 
     def _run_callbacks(self) -> None:
-        if self._caught_up and not self.ready:
+        if self._caught_up and not self.ready and not self._awaits_vote():
             self.ready = True
             self.later(self.conf.onReady or _nothing)
         if self.conf.onStateChanged is not None:
@@ -525,6 +527,17 @@ class Engine:
             self.later(callback)
         if self._deferred:
             self.later(_nothing)  # flush the deferred callbacks
+
+    def _awaits_vote(self) -> bool:
+        """Return whether a rolling restart must not go on to the next node yet, and log each new reason."""
+        try:
+            reason = self.member.missing_vote()
+        except RaftkvError:  # the node has stopped, which `has_failed` reports
+            return True
+        if reason and reason != self._missing_vote:
+            self._missing_vote = reason
+            _events.warning("waiting_for_vote", node=self.member.name, reason=reason)
+        return bool(reason)
 
     def _keep_ticking(self) -> None:
         while not self._closing.is_set():

@@ -1,4 +1,4 @@
-"""Decides whether the password opens the stored state, and accepts the previous one while it is being changed.
+"""Finds the password, decides whether it opens the stored state, and accepts the previous one during a change.
 
 Invariants:
 - A state belongs to another password if its snapshot does, or if it has well-formed entries and this password signed
@@ -10,12 +10,16 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from raftkv.errors import Corrupt
+from raftkv.errors import Corrupt, InvalidSettings
 from raftkv.objects.machine.journal import holds_records
 from raftkv.objects.syncobj.signed_pickle import SIGNATURE_BYTES, Signer, secret_of
+from raftkv.text.passwords import read_password
 
+PASSWORD: Final = "RAFTKV_SYNCOBJ_PASSWORD"
+PASSWORD_FILE: Final = "RAFTKV_SYNCOBJ_PASSWORD_FILE"
 PREVIOUS_PASSWORD: Final = "RAFTKV_SYNCOBJ_PREVIOUS_PASSWORD"
 WRONG_PASSWORD: Final = (
     "the stored state was signed with another password, or without one, and is unchanged. Correct the password and "
@@ -24,14 +28,38 @@ WRONG_PASSWORD: Final = (
 )
 
 
+def password_of(own: str | bytes | None) -> str | bytes | None:
+    """Return the program's `own` password, or else the environment's. An empty variable counts as unset.
+
+    Raises:
+        InvalidSettings: Both variables are set, or the file does not hold one password.
+    """
+    if own is not None:
+        return own
+    password, file = os.environ.get(PASSWORD), os.environ.get(PASSWORD_FILE)
+    if password and file:
+        raise InvalidSettings(f"both {PASSWORD} and {PASSWORD_FILE} are set; unset one of them")
+    if file:
+        return read_password(Path(file), what=PASSWORD_FILE)
+    return password.encode(errors="surrogateescape") if password else None
+
+
+def _previous_passwords() -> list[bytes | None]:
+    """Return the passwords that the environment names as the previous one."""
+    previous = os.environ.get(PREVIOUS_PASSWORD)
+    if previous is None:
+        return []
+    if not previous:  # a variable cannot distinguish no password from an empty one, and their signatures differ
+        return [None, b""]
+    return [previous.encode(errors="surrogateescape")]
+
+
 class Keyring(Signer):
     """Signs with `secret`, and notes which passwords have signed the data that it verifies."""
 
     def __init__(self, secret: bytes | None) -> None:
         super().__init__(secret)
-        previous = os.environ.get(PREVIOUS_PASSWORD)
-        passwords = [] if previous is None else [previous.encode(errors="surrogateescape")] if previous else [None, b""]
-        self._previous = [Signer(secret_of(password)) for password in passwords]
+        self._previous = [Signer(secret_of(password)) for password in _previous_passwords()]
         self._has_own_data = False
         self._has_other_entries = False
         self.has_refused_snapshot = False

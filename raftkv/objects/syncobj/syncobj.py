@@ -34,7 +34,7 @@ from raftkv.objects.syncobj.member import ClusterStatus, Member, MemberStatus, S
 from raftkv.objects.syncobj.notifications import HOOKS, Notifications
 from raftkv.objects.syncobj.old_files import read_files
 from raftkv.objects.syncobj.overrides import check_overrides, is_overridden
-from raftkv.objects.syncobj.passwords import Keyring
+from raftkv.objects.syncobj.passwords import Keyring, password_of
 from raftkv.objects.syncobj.signed_pickle import Kind, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 from raftkv.objects.syncobj.utility_commands import check_transport, create_transport, perform
@@ -95,10 +95,11 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         own = None if selfNode is None else _address(selfNode)
         others = dict.fromkeys(_address(other) for other in otherNodes if _address(other) != own)
         parts = [_consumer(one) for one in consumers or ()]
-        secret = secret_of(conf.password)
+        password = password_of(conf.password)
+        secret = secret_of(password)
         keyring = Keyring(secret)
         state = ObjectState(self, parts, keyring, self.__version_changed)
-        admin = Admin(self.__perform, conf.password)
+        admin = Admin(self.__perform, password)
         self.__engine = Engine(Member(own, others, conf, secret, admin), state, keyring, conf, self.__tick)
         self.__given = frozenset(map(_node, others))
         self.__self = None if own is None else _node(own)
@@ -224,6 +225,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
     def isReady(self) -> bool:  # noqa: N802
         """Return whether the object has applied every call that was acknowledged before it started.
 
+        A member that has returned with a new data directory, or without one, must also have its vote back.
         It is false again once the object has stopped by itself, for example because its node was removed.
         """
         self.__node_local("isReady")

@@ -8,7 +8,7 @@ from unittest.mock import DEFAULT, Mock
 
 import pytest
 
-from raftkv.objects.syncobj import FAIL_REASON, SyncObjException
+from raftkv.objects.syncobj import FAIL_REASON, SyncObjException, engine
 from raftkv.objects.syncobj import member as member_module
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, addresses
@@ -98,3 +98,28 @@ def test_a_reader_that_has_not_joined_advises_no_recovery(make, pair):
     reader = make(own=None, others=[first.selfNode])
     wait_until("it is connected", lambda: reader.isNodeConnected(first.selfNode), SECONDS)
     assert reader._SyncObj__engine.member.cluster(now=True).waiting.startswith("waiting to join")
+
+
+def test_a_reader_waits_and_warns_while_no_voters_name_resolves(make, monkeypatch, caplog):
+    voter = make()
+    resolve = Mock(wraps=member_module._free_address_towards, side_effect=socket.gaierror("unknown name"))
+    monkeypatch.setattr(member_module, "_free_address_towards", resolve)
+    abandoned, reader = (make(own=None, others=[voter.selfNode]) for _ in range(2))
+    wait_until("it warns", lambda: f'address={voter.selfNode} reason="unknown name"' in caplog.text, SECONDS)
+    assert not reader.isReady()
+    abandoned.destroy_synchronous()
+    resolve.side_effect = None
+    assert reader.add(sync=True, timeout=SECONDS) == 1
+    assert [node.port > 1 for node in voter.readonlyNodes] == [True]
+
+
+@pytest.mark.parametrize("own", [None, ""], ids=["reader", "voter"])
+def test_a_wrong_password_is_reported_with_the_address_that_has_it(make, caplog, own):
+    running, down = addresses(2)
+    make(own=running, password="one").waitReady()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(engine, "_START_SECONDS", 0)
+        make(own=own, others=[running, down], password="another", dynamicMembershipChange=True)
+    line = wait_until("it warns", lambda: next((one for one in caplog.messages if "not_found" in one), None), SECONDS)
+    assert f"address={running} " in line
+    assert "password" in line

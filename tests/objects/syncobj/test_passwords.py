@@ -1,11 +1,12 @@
-"""A stored state under a wrong password, and changing the password."""
+"""Where the password comes from, a stored state under a wrong one, and changing it."""
 
 import pytest
 
 import raftkv
+from raftkv.errors import Corrupt, InvalidSettings
 from raftkv.objects.machine.journal import START, Journal
 from raftkv.objects.syncobj import SyncObjException
-from raftkv.objects.syncobj.passwords import PREVIOUS_PASSWORD, Keyring
+from raftkv.objects.syncobj.passwords import PASSWORD, PASSWORD_FILE, PREVIOUS_PASSWORD, Keyring, password_of
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, pickled, secret_of
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, addresses
@@ -125,3 +126,59 @@ def test_conditional_writes_never_pass_an_unseen_entry():
         assert not journal.replace_all(first, b"state"), "a call was overwritten"
         assert journal.replace_all(second, b"state")
         assert journal.read(second, 1, 0) is None, "every reader must load the snapshot"
+
+
+@pytest.mark.parametrize(("variable", "opened"), [(None, []), ("", [None, ""]), ("old", ["old"])])
+def test_the_previous_password_opens_only_what_it_signed(monkeypatch, variable, opened):
+    if variable is not None:
+        monkeypatch.setenv(PREVIOUS_PASSWORD, variable)
+    keyring = Keyring(b"new")
+    for password in None, "", "old":
+        signed = Signer(secret_of(password)).sign(b"state")
+        if password in opened:
+            assert keyring.verify_snapshot(signed) == b"state"
+        else:
+            with pytest.raises(Corrupt):
+                keyring.verify_snapshot(signed)
+
+
+@pytest.mark.long
+def test_the_variable_and_the_file_give_the_same_password_as_the_program(start, monkeypatch, tmp_path):
+    count_to_two_and_stop([start("sésame")], compacts=False)
+    monkeypatch.setenv(PASSWORD, "sésame")
+    count_to_two_and_stop([start(None)], compacts=False)
+    monkeypatch.setenv(PASSWORD, "")
+    (tmp_path / "password").write_text("sésame\n", encoding="utf-8")
+    monkeypatch.setenv(PASSWORD_FILE, str(tmp_path / "password"))
+    assert add(start(None)) == 5
+
+
+@pytest.mark.parametrize("own", ["own", ""])
+def test_the_programs_own_password_wins(monkeypatch, own):
+    monkeypatch.setenv(PASSWORD, "other")
+    monkeypatch.setenv(PASSWORD_FILE, "missing")
+    assert password_of(own) == own
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_password_file_may_have_a_bom_and_crlf(monkeypatch, tmp_path, encoding):
+    (tmp_path / "password").write_bytes("two wörds\r\n".encode(encoding))
+    monkeypatch.setenv(PASSWORD_FILE, str(tmp_path / "password"))
+    assert password_of(None) == "two wörds"
+
+
+@pytest.mark.parametrize(("text", "variable"), [(None, ""), ("\ufeff\r\n", ""), ("one\ntwo", ""), ("one", "two")])
+def test_a_missing_empty_or_ambiguous_password_is_refused(make, monkeypatch, tmp_path, text, variable):
+    if text is not None:
+        (tmp_path / "password").write_text(text, encoding="utf-8")
+    monkeypatch.setenv(PASSWORD_FILE, str(tmp_path / "password"))
+    monkeypatch.setenv(PASSWORD, variable)
+    with pytest.raises(InvalidSettings, match=PASSWORD_FILE):
+        make()
+
+
+def test_empty_variables_do_not_let_a_node_run_exposed(make, monkeypatch):
+    monkeypatch.setenv(PASSWORD, "")
+    monkeypatch.setenv(PASSWORD_FILE, "")
+    with pytest.raises(InvalidSettings, match=f"{PASSWORD}, .*{PASSWORD_FILE}"):
+        make(bindAddress="0.0.0.0:4321")
