@@ -77,6 +77,8 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/program_record.py": "its file means nothing once its processes have ended",
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/objects/syncobj/launcher.py": "it finds and reads the script that it runs",
+    "raftkv/objects/syncobj/hidden_modules.py": "it takes the paths of modules apart",
+    "raftkv/objects/syncobj/on_pythonpath/sitecustomize.py": "it compares the entries of sys.path",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
@@ -360,7 +362,7 @@ def test_annotations_are_never_evaluated() -> None:
     """Each source module with code, except package files, begins with `from __future__ import annotations`. Tests need not."""
     findings = []
     for source in sources("raftkv", "cli", "benchmarks", "examples"):
-        if source.path.endswith("__init__.py"):
+        if source.path.endswith(("__init__.py", "sitecustomize.py")):  # any Python may run the latter
             continue
         code = [
             node

@@ -31,6 +31,7 @@ from raftkv.errors import (
     Corrupt,
     DirectoryInUse,
     InvalidRequest,
+    InvalidSettings,
     NotLeader,
     RaftkvError,
     Refused,
@@ -42,6 +43,7 @@ from raftkv.forks import per_process
 from raftkv.objects.machine.journal import START, EntryId, Journal
 from raftkv.objects.machine.journal_follower import JournalFollower, check_size
 from raftkv.objects.syncobj.calls import Callback, Waiting, reason_of
+from raftkv.objects.syncobj.hidden_modules import explain
 from raftkv.objects.syncobj.lost_majority import lost_majority
 from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.passwords import WRONG_PASSWORD, Keyring
@@ -209,7 +211,11 @@ class Engine:
                     if in_use:
                         self.failure = SyncObjException("BindError")
                         self.failure.__cause__ = error
-                    self.follower.fail(Unavailable(f"the node could not be started: {error}"))
+                    elif advice := explain(error):
+                        self.failure = InvalidSettings(advice)
+                        self.failure.__cause__ = error
+                    reason = error if in_use else self.failure
+                    self.follower.fail(Unavailable(f"the node could not be started: {reason}"))
                     self.bound.set()
                     return False
                 _events.warning("address_in_use", reason=str(error))

@@ -9,16 +9,18 @@ from __future__ import annotations
 import argparse
 import builtins
 import importlib.util
-import multiprocessing
 import os
 import shutil
 import sys
 import sysconfig
+import zipimport
 from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Final
 
 from raftkv.errors import InvalidSettings
+from raftkv.objects.syncobj import hidden_modules
+from raftkv.objects.syncobj.passwords import PASSWORD, PASSWORD_FILE
 
 _REDIRECT: Final = "raftkv.objects.syncobj.redirect"
 
@@ -27,25 +29,65 @@ def main() -> None:
     """Run the program that the command line names, or exit with 2 if it is no Python program."""
     parser = argparse.ArgumentParser(
         prog="python -m raftkv.objects.syncobj",
-        usage="%(prog)s [-m] PROGRAM [ARGUMENT ...]",
+        usage="%(prog)s [--children] [-m] PROGRAM [ARGUMENT ...]",
         description="Run an unedited PySyncObj program on raftkv.",
+        epilog="Nodes on different machines need a password. If the program sets none, put it into the environment "
+        f"variable {PASSWORD}, or into a file named by {PASSWORD_FILE}.",
+    )
+    parser.add_argument(
+        "--children",
+        action="store_true",
+        help="also use raftkv in the interpreters that PROGRAM starts, such as a web server's reloader or workers",
     )
     parser.add_argument("-m", dest="is_module", action="store_true", help="PROGRAM is the name of a module")
     parser.add_argument("program", metavar="PROGRAM", help="a Python script, or an installed command such as patroni")
-    end = 3 if sys.argv[1:2] in (["-m"], ["--"]) else 2
+    end = _end_of_own_arguments()
     options = parser.parse_args(sys.argv[1:end])
     del sys.argv[1:end]
+    if options.children and (sys.flags.ignore_environment or sys.flags.no_site):
+        parser.error("--children needs PYTHONPATH and the module site, so start Python without -E, -I and -S")
 
     importlib.import_module(_REDIRECT)
-    if "forkserver" in multiprocessing.get_all_start_methods():
-        multiprocessing.set_forkserver_preload([_REDIRECT, "__main__"])
-    module = ModuleType("__main__")
+    _prepare_children(options.children)
+    hidden_modules.stop_explaining_imports()
     try:
-        code = _load_module(options.program, module) if options.is_module else _load_script(options.program)
+        _run(parser, options.program, options.is_module)
+    except Exception as error:
+        if advice := hidden_modules.explain(error):
+            sys.exit(f"raftkv: error: {advice}")
+        raise
+
+
+def _end_of_own_arguments() -> int:
+    """Return the index in `sys.argv` after PROGRAM. The rest is the program's, whatever it looks like."""
+    for index, word in enumerate(sys.argv[1:], 1):
+        if word == "--":
+            return index + 2
+        if not word.startswith("-"):
+            return index + 1
+    return len(sys.argv)
+
+
+def _prepare_children(redirects: bool) -> None:
+    """Make new interpreters run `on_pythonpath/sitecustomize.py`, which reads the variables that are set here."""
+    own, given = str(Path(__file__).with_name("on_pythonpath")), os.environ.get("PYTHONPATH", "")
+    if given.split(os.pathsep)[0] != own:
+        os.environ["PYTHONPATH"] = own + os.pathsep + given if given else own
+    os.environ["_RAFTKV_LAUNCHED"] = environment = f"{sys.hexversion} {os.path.realpath(sys.prefix)}"
+    if redirects:
+        os.environ["_RAFTKV_CHILDREN"] = environment
+
+
+def _run(parser: argparse.ArgumentParser, program: str, is_module: bool) -> None:
+    module = ModuleType("__main__")
+    imported = set(sys.modules)  # finding a module imports its packages
+    try:
+        code = _load_module(program, module) if is_module else _load_script(program)
     except InvalidSettings as error:
-        parser.error(str(error))
-    is_path = not options.is_module and os.path.isfile(options.program)
-    sys.argv[0] = options.program if is_path else code.co_filename
+        parser.error(hidden_modules.explain(error) or str(error))
+    for advice in hidden_modules.conflicts(imported):
+        sys.stderr.write(f"raftkv: warning: {advice}\n")
+    sys.argv[0] = program if not is_module and os.path.isfile(program) else code.co_filename
     vars(module).update(__file__=code.co_filename, __builtins__=builtins)
     sys.modules["__main__"] = module
     exec(code, vars(module))  # noqa: S102 # the program that the user has named
@@ -56,6 +98,8 @@ def _load_script(name: str) -> CodeType:
     found = (
         name if os.path.isfile(name) else shutil.which(name, path=sysconfig.get_path("scripts")) or shutil.which(name)
     )
+    if found is None and os.path.isdir(name):
+        raise InvalidSettings(f"{name} is a directory, which the launcher cannot run; name a script in it, or use -m")
     if found is None:
         raise InvalidSettings(f"there is no file or command {name}; install it for {sys.executable}, or give its path")
     path = Path(found).absolute()
@@ -64,9 +108,21 @@ def _load_script(name: str) -> CodeType:
     try:
         return compile(path.read_bytes(), path, "exec", dont_inherit=True)
     except (OSError, SyntaxError, ValueError) as error:
+        if _is_zipapp(path):
+            raise InvalidSettings(
+                f"{path} is a zipapp, which the launcher cannot run; unpack it, and name its __main__.py"
+            ) from error
         raise InvalidSettings(
             f"{path} cannot be read as a Python script ({error}); if it only starts one, name that script instead"
         ) from error
+
+
+def _is_zipapp(path: Path) -> bool:
+    try:
+        zipimport.zipimporter(str(path))
+    except (zipimport.ZipImportError, EOFError):
+        return False
+    return True
 
 
 def _load_module(name: str, module: ModuleType) -> CodeType:

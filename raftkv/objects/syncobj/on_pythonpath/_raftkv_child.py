@@ -1,0 +1,78 @@
+"""Acts on the first import of `pysyncobj` in an interpreter that a launched program has started.
+
+It imports nothing until then, so that other programs start as quickly as usual and find their own modules.
+"""
+
+from __future__ import annotations
+
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from importlib.machinery import ModuleSpec
+    from types import ModuleType
+    from typing import Any
+
+_ORIGINAL = "pysyncobj"
+_REPLACEMENT = "raftkv.objects.syncobj"
+_WARNING = (
+    "raftkv: warning: this process is a new interpreter, so it gets the original PySyncObj, which does not share "
+    "raftkv's state. To run it on raftkv, start its parent with `python -m raftkv.objects.syncobj --children`\n"
+)
+
+
+def install(redirects: bool) -> None:
+    """Make the import of `pysyncobj` give raftkv's classes if `redirects` is set, and otherwise print a warning."""
+    if not any(isinstance(finder, _Finder) for finder in sys.meta_path):
+        sys.meta_path.insert(0, _Finder(redirects))
+
+
+class _Finder:
+    """Waits for either package. raftkv's imports the original, and that is no reason for a warning."""
+
+    def __init__(self, redirects: bool) -> None:
+        self._redirects = redirects
+        self._is_done = False
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if self._is_done or name not in (_ORIGINAL, _REPLACEMENT):
+            return None
+        for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
+            spec = finder.find_spec(name, path, target) if hasattr(finder, "find_spec") else None
+            if spec is not None:
+                if spec.loader is not None:
+                    spec.loader = _Loader(spec, self)  # type: ignore[assignment]  # importlib.abc is slow to import
+                return spec
+        return None
+
+    def execute(self, loader: Any, module: ModuleType) -> None:
+        """Execute one of the packages, and then redirect or warn if it is the first."""
+        is_first, self._is_done = not self._is_done, True
+        try:
+            loader.exec_module(module)
+        except BaseException:
+            self._is_done = not is_first
+            raise
+        if is_first and self._redirects:
+            __import__(f"{_REPLACEMENT}.redirect")
+        elif is_first and module.__name__ == _ORIGINAL and sys.stderr is not None:
+            sys.stderr.write(_WARNING)  # `warnings` could hide it, or turn it into an error
+
+
+class _Loader:
+    """Stands in for the loader of `spec` until the module is executed. A program may look for one without importing it."""
+
+    def __init__(self, spec: ModuleSpec, finder: _Finder) -> None:
+        self._spec = spec
+        self._loader = spec.loader
+        self._finder = finder
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        self._spec.loader = module.__loader__ = self._loader
+        self._finder.execute(self._loader, module)
