@@ -7,7 +7,7 @@ restore more of the fenced node's entries, or fewer.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
 from msgspec import Struct
@@ -37,23 +37,29 @@ def find_successor(root: Location, claim: str, own_log: str, ancestors: Collecti
 
     It blocks, and raises `BackupError`.
     """
+    return _find_established(root, lambda other: other > claim, own_log, ancestors)
+
+
+def highest_claim_serves(root: Location) -> bool:
+    """Return whether the newest instance or rollback has finished its start. It blocks, and raises `BackupError`."""
+    highest = max(list_claims(root), default="")
+    return _find_established(root, lambda claim: bool(claim) and claim >= highest, "", ()) is not None
+
+
+def _find_established(
+    root: Location, is_high_enough: Callable[[str], bool], own_log: str, ancestors: Collection[Ancestor]
+) -> Successor | None:
     with reported(root, "list"):
         names = set(filter(LOG_NAME.match, root.directories())) - {own_log, *(one.log for one in ancestors)}
     found = None
     for name in sorted(names):
         log = Log(root, name, None)
         log.header = log.read_header()
-        if log.header is not None and log.claim() > claim and _is_established(log):
+        if log.header is not None and is_high_enough(log.claim()) and _is_established(log):
             found = Successor(_restored_of(own_log, log))
             if found.restored is not None:
                 break
     return found
-
-
-def highest_claim_serves(root: Location) -> bool:
-    """Return whether the newest instance or rollback has finished its start. It blocks, and raises `BackupError`."""
-    just_below = max(list_claims(root), default="")[:-1]
-    return find_successor(root, just_below, "", ()) is not None
 
 
 def _is_established(log: Log) -> bool:

@@ -96,3 +96,10 @@ def test_the_wait_for_a_dead_successor_ends(tmp_path, root, monkeypatch, caplog)
     assert not successor.highest_claim_serves(root)
     wait_for_successor(str(tmp_path / "backups"), 0, lambda: False)
     assert "successor_missing" in caplog.text
+
+
+def test_a_claim_that_is_lower_only_in_its_last_digit_does_not_serve(tmp_path, root, monkeypatch):
+    monkeypatch.setattr("raftkv.continuous.takeover.claim_above", lambda highest: f"{1:012}-{0:016}")
+    instance(tmp_path / "old").start().close()
+    write_claim(root, f"{1:012}-{1:016}")
+    assert not successor.highest_claim_serves(root)
