@@ -15,6 +15,7 @@ from raftkv.continuous.claims import claim_above, list_claims, write_claim
 from raftkv.embedded.run import PROBE_SECONDS
 from raftkv.errors import Fenced, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 from raftkv.server.backup import fenced, upkeep
+from raftkv.server.backup.confirmations import State
 from raftkv.server.backup.uploader import LogUploader
 from raftkv.server.startup import taking_over
 from raftkv.storage.wal.replay import LOG_DIRECTORY
@@ -263,3 +264,29 @@ def test_what_would_bypass_the_store_is_refused(instance):
         with pytest.raises(InvalidRequest, match="take_over"):
             node.client.writing("leader").set("key", "early")
         assert node.client.get("key") is None
+
+
+def test_an_upload_does_not_confirm_a_write_that_was_applied_while_it_ran(instance, monkeypatch):
+    """The write's reply may be sent as soon as its ticket is proven."""
+    upload, prove, writes, proofs = LogUploader._upload, LogUploader._prove, [], []
+
+    def write_before_the_upload_ends(uploader, worker):
+        upload(uploader, worker)
+        if not writes:
+            ticket = uploader._tickets.newest[State.REQUESTED]
+            writes.append(threads.submit(node.client.set, "late", 1))
+            wait_until("the write's ticket", lambda: uploader._tickets.newest[State.REQUESTED] > ticket)
+            writes.append((ticket + 1, uploader._replica.applied_index))
+
+    def note_proof(uploader, worker, ticket):
+        proofs.append((ticket, uploader._done_index))
+        prove(uploader, worker, ticket)
+
+    with instance("data") as node, ThreadPoolExecutor() as threads:
+        node.client.set("first", 1)
+        monkeypatch.setattr(LogUploader, "_upload", write_before_the_upload_ends)
+        monkeypatch.setattr(LogUploader, "_prove", note_proof)
+        node.client.set("second", 1)
+        writes[0].result()
+    late_ticket, late_index = writes[1]
+    assert min(index for ticket, index in proofs if ticket >= late_ticket) >= late_index
