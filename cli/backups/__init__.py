@@ -3,6 +3,7 @@
 ::
 
     options   the options that all `raftkv backup` commands share
+    location  opening SRC or DEST, and waiting for a store that fails
     listing   `backup list`
     export    `backup export`
     wait      `backup wait`

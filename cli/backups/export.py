@@ -8,10 +8,10 @@ from pathlib import Path
 import click
 
 from raftkv.admin.transfer.snapshot import Snapshot
-from raftkv.backup.location import locate
 from raftkv.history.moments import shown
 from raftkv.history.protocol import Moment
 from raftkv.kv.algorithms.glob import Pattern
+from raftkv_cli.backups.location import open_location
 from raftkv_cli.backups.options import key_option, read_passphrase, replay_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.data.export_steps import export_options, export_to
@@ -58,7 +58,7 @@ def export(
     from raftkv.admin.backups.export import BackupCopy
 
     reporter, patterns = TerminalReporter(), [Pattern(pattern) for pattern in match]
-    location, passphrase = locate(source, what="SRC", warn=reporter.warn), read_passphrase(backup_key_file)
+    location, passphrase = open_location(source, "SRC", reporter.warn), read_passphrase(backup_key_file)
 
     def take(spools: ExitStack) -> list[Snapshot]:
         copy = BackupCopy(spools, reporter)

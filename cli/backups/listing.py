@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.backup.location import Location, locate
+from raftkv.backup.location import Location
 from raftkv.history.moments import localized, shown
+from raftkv_cli.backups.location import open_location
 from raftkv_cli.backups.options import key_option, read_passphrase
 from raftkv_cli.config.file import config_option
 from raftkv_cli.output import json_option, print_json, print_line, print_table
@@ -38,7 +39,7 @@ def list_command(source: str, backup_key_file: Path | None, as_json: bool) -> No
     from raftkv.continuous.catalog import has_logs
 
     reporter = TerminalReporter()
-    location = locate(source, what="SRC", warn=reporter.warn)
+    location = open_location(source, "SRC", reporter.warn)
     with interrupt_on_sigterm(), reporter.progress("listing") as progress:
         listing = list_backups(location, read_passphrase(backup_key_file), progress)
     if as_json:

@@ -10,10 +10,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.backup.location import LocalDirectory, Location, locate
+from raftkv.backup.archive import list_source
+from raftkv.backup.location import LocalDirectory, Location
 from raftkv.errors import BackupError
 from raftkv.history.moments import localized, shown
 from raftkv.history.protocol import Moment
+from raftkv_cli.backups.location import open_location
 from raftkv_cli.backups.options import key_option, read_passphrase, replay_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.value_types import UserPath
@@ -54,9 +56,9 @@ def rollback(
     from raftkv.backup.restore import SMALL_STORE, temporary_store
 
     reporter = TerminalReporter()
-    location, passphrase = locate(source, what="SRC", warn=reporter.warn), read_passphrase(backup_key_file)
+    location, passphrase = open_location(source, "SRC", reporter.warn), read_passphrase(backup_key_file)
     new_passphrase = read_passphrase(new_key_file, "--new-key-file") or passphrase
-    if not is_destination(location):
+    if not is_destination(list_source(location)):
         raise BackupError(
             f"{location} holds no scheduled or continuous backups; give the location in backup_to. "
             "To go back to a single backup, use `raftkv backup restore`"

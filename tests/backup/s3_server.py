@@ -21,3 +21,21 @@ def serving_s3(monkeypatch):
     with running_s3() as server:
         use_only(server.server_port, monkeypatch)
         yield server
+
+
+class Clock:
+    """It advances only during the pauses between attempts."""
+
+    slept_s = 0.0
+
+    def monotonic(self):
+        return 1000 + self.slept_s
+
+    def sleep(self, seconds):
+        self.slept_s += seconds + 1e-6
+
+
+def pausing_clock(monkeypatch):
+    """Return a `Clock` that times the retries of requests."""
+    monkeypatch.setattr("raftkv.backup.s3_requests.time", clock := Clock())
+    return clock

@@ -11,6 +11,7 @@ from raftkv.backup.transfers import BRIEF_RETRY_S, RETRY_S
 from raftkv.continuous.catalog import Catalog
 from raftkv.errors import BackupError
 from raftkv_bench.systems.s3_server import _error, _Handler
+from tests.backup.s3_server import pausing_clock
 from tests.continuous.model import Cluster
 from tests.waiting import DEADLINE_SECONDS
 
@@ -20,22 +21,9 @@ UNAVAILABLE = _error(503, "ServiceUnavailable")
 CHECKSUM_SETTING = "AWS_REQUEST_CHECKSUM_CALCULATION"
 
 
-class Clock:
-    """It advances only during the pauses between attempts."""
-
-    slept_s = 0.0
-
-    def monotonic(self):
-        return 1000 + self.slept_s
-
-    def sleep(self, seconds):
-        self.slept_s += seconds + 1e-6
-
-
 @pytest.fixture
 def clock(monkeypatch):
-    monkeypatch.setattr("raftkv.backup.s3_requests.time", clock := Clock())
-    return clock
+    return pausing_clock(monkeypatch)
 
 
 @pytest.fixture

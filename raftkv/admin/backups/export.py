@@ -12,8 +12,8 @@ from raftkv.admin.reporter import Reporter
 from raftkv.admin.sharding.backups import group_backups
 from raftkv.admin.sharding.copies import missing_group
 from raftkv.admin.transfer.snapshot import Snapshot
-from raftkv.backup.archive import Backup, find_manifest
-from raftkv.backup.location import Location, reported
+from raftkv.backup.archive import Backup, list_source
+from raftkv.backup.location import Location
 from raftkv.backup.manifest import MANIFEST_FILE, Source
 from raftkv.backup.pages import pages_of
 from raftkv.backup.restore import SMALL_STORE, Restorable, temporary_store
@@ -23,15 +23,8 @@ from raftkv.errors import BackupError
 from raftkv.history.protocol import Moment
 
 
-def is_destination(location: Location) -> bool:
-    """Return whether `location` holds scheduled or continuous backups, and is not a backup itself."""
-    try:
-        with reported(location, "list"):
-            names = location.names()
-    except BackupError:
-        if find_manifest(location) is None:  # a single backup can be read without the right to list
-            raise
-        return False
+def is_destination(names: list[str]) -> bool:
+    """Return whether a location with the entries `names` holds scheduled or continuous backups, and is not a backup."""
     return MANIFEST_FILE not in names and any(map(short_id, names))
 
 
@@ -46,13 +39,13 @@ class BackupCopy:
 
     def read(self, location: Location, passphrase: bytes | None, at: Moment | None, log: str | None) -> None:
         """Copy the moment `at` of any kind of backup, or its last. Raises `BackupError`."""
-        if is_destination(location):
+        if is_destination(names := list_source(location)):
             selection = select(Catalog(location, passphrase), at, log, self._reporter.warn)
             for chosen, replay in zip(selection.logs, selection.replays(), strict=True):
                 self._add(replay, selection.kept_slots.get(chosen.name))
             maps = selection.maps(self.sources) if log is None else []
         else:
-            groups = group_backups(location)
+            groups = group_backups(location, names)
             backups = [Backup(place, passphrase) for place in groups or [location]]
             if at is not None or log is not None:
                 raise BackupError(

@@ -10,7 +10,7 @@ from typing import Final
 from raftkv.admin.cluster import Admin
 from raftkv.admin.sharding.copies import Check, copy_groups
 from raftkv.backup.archive import delete_backup, read_manifest
-from raftkv.backup.location import Location, reported
+from raftkv.backup.location import Location
 from raftkv.backup.manifest import MANIFEST_FILE, Manifest, Source
 from raftkv.errors import BackupError, Unavailable
 from raftkv.slots import HOME
@@ -53,18 +53,17 @@ def back_up_groups(
     return made
 
 
-def group_backups(location: Location) -> list[Location]:
-    """Return the backups of the groups in `location`; none if it is not the backup of a sharded cluster."""
-    with suppress(BackupError), reported(location, "read"):  # reading it as one backup reports the problem
-        if MANIFEST_FILE not in (names := location.names()):
-            return [location.child(name) for name in sorted(names, reverse=True) if _is_group(location, name)]
-    return []
+def group_backups(location: Location, names: list[str]) -> list[Location]:
+    """Return the groups' backups among the entries `names` of `location`; none unless it holds a sharded cluster."""
+    if MANIFEST_FILE in names:
+        return []
+    return [location.child(name) for name in sorted(names, reverse=True) if _is_group(location, names, name)]
 
 
-def _is_group(location: Location, name: str) -> bool:
+def _is_group(location: Location, names: list[str], name: str) -> bool:
     """Return whether the entry `name` is a group's backup, even a corrupt one. Any directory may be called home."""
     if name == HOME:
         with suppress(BackupError):
             return is_part(read_manifest(location.child(name)).manifest.source)
-        return any(map(_CHILD_NAME.fullmatch, location.names()))
+        return any(map(_CHILD_NAME.fullmatch, names))
     return _CHILD_NAME.fullmatch(name) is not None
