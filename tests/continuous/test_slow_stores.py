@@ -10,7 +10,9 @@ from structlog.testing import capture_logs
 from raftkv.backup.location import LocalDirectory
 from raftkv.embedded import run, start_deadline
 from raftkv.embedded.start_deadline import DefaultTimeout, StartDeadline
+from raftkv.errors import Unavailable
 from raftkv.server.backup import uploader
+from raftkv_bench.systems.s3_server import _error
 from tests.continuous.nodes import logging_node, wait_for_backup
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
@@ -26,6 +28,18 @@ def test_a_restore_extends_only_the_default_timeout(monkeypatch, timeout_s, left
     for expected_s in left_s:
         now.seconds += 50
         assert deadline.left_s() == expected_s
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [{}, {"take_over": True}, {"shared": True}], ids=str)
+def test_a_start_that_times_out_names_the_error_of_the_store(tmp_path, s3, monkeypatch, settings):
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
+    requests = []
+    s3.execute = lambda *request: requests.append(request) or _error(503, "ServiceUnavailable")
+    monkeypatch.setattr(StartDeadline, "left_s", lambda deadline: 0.0 if len(requests) > 1 else 0.05)
+    node = logging_node(tmp_path, "s3://backups/app", restore_if_empty=True, **settings)
+    with pytest.raises(Unavailable, match="ServiceUnavailable"):
+        node.start()
 
 
 @pytest.mark.long

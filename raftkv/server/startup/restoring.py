@@ -53,6 +53,11 @@ class StartupRestore:
         """Rises while a restore makes progress."""
         return 0 if self._restore is None else self._restore.steps
 
+    @property
+    def last_failure(self) -> str:
+        """The store's error for the last request that a restore has repeated, or empty."""
+        return "" if self._restore is None else self._restore.last_failure
+
     def left_nothing(self) -> bool:
         """Return whether a restore into the empty directory has failed or was stopped, and left no files."""
         return self._was_abandoned and not self._has_unfinished_restore()
