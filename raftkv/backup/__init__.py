@@ -23,7 +23,7 @@ download        reading the rows from a node, over its client port
 retention       the names of scheduled backups, and deleting the old ones
 child           the process in which a node writes scheduled backups to a URL
 requests        what the node asks of that process
-at_exit         when an exiting program needs such a process
+at_exit         when an exiting program needs such a process, and with which settings
 watchdog        the limit on a backup's time without progress
 restore         filling an empty data directory from a backup
 ==============  ==========================================================================

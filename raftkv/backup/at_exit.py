@@ -1,7 +1,10 @@
-"""Decides whether an exiting program needs a child process to reach its destination.
+"""Decides whether an exiting program needs a child process to reach its destination, and with which settings.
 
 Once the main thread has ended, asyncio cannot look up names, and the libraries' exit handlers close their connections.
-That affects SFTP and every asynchronous file system. Nothing here imports a library.
+That affects SFTP and every asynchronous file system. Nothing here imports a library into the program.
+
+The environment and fsspec's options belong to the whole program, which may have changed them: for the node's store, as
+with renewed keys, or for another store. So the child prefers those of the last upload, and asks the store if they differ.
 """
 
 from __future__ import annotations
@@ -10,9 +13,14 @@ import json
 import os
 import sys
 import threading
+from contextlib import suppress
 from typing import Any
 
+from msgspec import Struct
+
+from raftkv.backup.location import disconnect, locate, reported, with_brief_retries
 from raftkv.backup.urls import is_s3_or_sftp, protocols_of
+from raftkv.errors import BackupError
 
 
 def only_child_reaches(where: str) -> bool:
@@ -34,17 +42,69 @@ def _suits_child(protocol: str) -> bool:
     return all(_as_json(_loaded("fsspec.config", "conf").get(name, {})) for name in names)
 
 
-def child_environment() -> dict[str, str]:
-    """Return the environment of a child. At exit, it includes the options that the program has given fsspec in memory."""
-    environment = dict(os.environ)
-    if not threading.main_thread().is_alive():
-        for protocol, options in _loaded("fsspec.config", "conf").items():
-            if text := _as_json(options):
-                name = f"FSSPEC_{protocol.upper()}"
-                environment[name] = text
-                for option in options:
-                    environment.pop(f"{name}_{str(option).upper()}", None)  # it would take precedence
-    return environment
+class ExitSettings(Struct, frozen=True):
+    """The values of `current_settings` among which a child chooses, best first."""
+
+    candidates: list[str]
+    has_uploaded: bool
+
+    def apply(self, where: str) -> None:
+        """In the child, take the first settings that reach the node's store, or else the very first. It blocks."""
+        if len(set(self.candidates)) > 1:
+            for settings in self.candidates:
+                _apply(settings)
+                if self._reaches(where):
+                    return
+        _apply(self.candidates[0])
+
+    def _reaches(self, where: str) -> bool:
+        """Another store may have a bucket of the same name, but it lacks what the node has uploaded."""
+        with suppress(BackupError):
+            location = with_brief_retries(locate(where))
+            try:
+                with reported(location, "list"):
+                    return bool(location.names()) if self.has_uploaded else location.exists()
+            finally:
+                disconnect(location)
+        return False
+
+
+class StoreSettings:
+    """Remembers how a node has reached its store. Create it when the node starts."""
+
+    def __init__(self) -> None:
+        self._at_start = current_settings()
+        self._uploaded_with = ""
+
+    def note_upload(self, settings: str) -> None:
+        """Record an upload through a connection that was opened with `settings`, or by the start if they are empty."""
+        self._uploaded_with = settings or self._at_start
+
+    def for_child(self) -> ExitSettings | None:
+        """Return what a child needs if the program is exiting."""
+        if threading.main_thread().is_alive():
+            return None
+        if self._uploaded_with:
+            return ExitSettings([self._uploaded_with, current_settings()], has_uploaded=True)
+        return ExitSettings([current_settings(), self._at_start], has_uploaded=False)
+
+
+def current_settings() -> str:
+    """Return the environment and the options that the program has given fsspec in memory, as JSON."""
+    options = {protocol: _as_json(values) for protocol, values in _loaded("fsspec.config", "conf").items()}
+    return json.dumps([dict(os.environ), {str(protocol): text for protocol, text in options.items() if text}])
+
+
+def _apply(settings: str) -> None:
+    from fsspec import config
+
+    environment, options = json.loads(settings)
+    os.environ.clear()
+    os.environ.update(environment)
+    config.conf.clear()
+    config.set_conf_files(config.conf_dir, config.conf)
+    config.set_conf_env(config.conf)
+    config.conf.update({protocol: json.loads(text) for protocol, text in options.items()})
 
 
 def _loaded(module: str, table: str) -> dict[str, Any]:

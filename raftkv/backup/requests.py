@@ -8,6 +8,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
+from raftkv.backup.at_exit import ExitSettings
 from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, no_warning
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
@@ -24,6 +25,8 @@ class Destination(Struct, frozen=True):
     cluster_id: str
     origin: Origin
     must_exist: bool = False
+    at_exit: ExitSettings | None = None
+    """Only for the child of an exiting program."""
 
     def open(
         self, warn: Callable[[str], None] = no_warning, on_progress: Callable[[], None] = lambda: None

@@ -1,11 +1,16 @@
-"""Which destinations an exiting program leaves to a child process."""
+"""Which destinations an exiting program leaves to a child process, and which settings that takes."""
 
+import os
 import threading
+from unittest.mock import patch
 
 import fsspec
 import pytest
 
-from raftkv.backup.at_exit import child_environment, only_child_reaches
+from raftkv.backup.at_exit import StoreSettings, current_settings, only_child_reaches
+from raftkv.backup.location import locate
+from raftkv.net.loopback import HOST
+from raftkv_bench.systems.s3_server import running_s3
 
 URL = "https://store.invalid/app"
 """Its file system is asynchronous, like those of gcsfs and adlfs. It is never opened."""
@@ -44,14 +49,54 @@ def test_a_child_would_lack_a_class_that_the_program_has_registered():
         fsspec.register_implementation("https", installed, clobber=True)
 
 
-def test_options_in_memory_replace_those_of_the_environment(monkeypatch):
-    monkeypatch.setenv("FSSPEC_GS_TOKEN", "old")
-    monkeypatch.setitem(fsspec.config.conf, "gs", {"token": "anon", "timeout": 5})
-    read_by_child = {}
-    fsspec.config.set_conf_env(read_by_child, child_environment())
-    assert read_by_child["gs"] == {"token": "anon", "timeout": 5}
+@pytest.fixture
+def own_settings():
+    """Undo what a test changes in the environment and in fsspec's options."""
+    with patch.dict(os.environ), patch.dict(fsspec.config.conf, clear=True):
+        yield
 
 
-def test_an_option_whose_name_is_no_string_does_not_prevent_the_upload(monkeypatch):
-    monkeypatch.setitem(fsspec.config.conf, "other", {1: 2})
-    assert "FSSPEC_OTHER" in child_environment()
+def test_options_in_memory_replace_those_of_the_environment(own_settings):
+    os.environ["FSSPEC_GS_TOKEN"] = "old"
+    fsspec.config.conf.update(gs={"token": "anon", "timeout": 5}, other={1: 2})
+    for_child = StoreSettings().for_child()
+    fsspec.config.conf.clear()
+    for_child.apply(URL)
+    assert fsspec.config.conf["gs"] == {"token": "anon", "timeout": 5}
+
+
+def point_at(server, way):
+    endpoint = f"http://{HOST}:{server.server_port}"
+    if way == "options":
+        fsspec.config.conf["s3"] = {"endpoint_url": endpoint}
+    else:
+        os.environ["AWS_ENDPOINT_URL"] = endpoint
+
+
+@pytest.mark.parametrize("way", ["options", "environment"])
+@pytest.mark.parametrize(
+    ("uploaded", "refusing", "has_backup", "chosen"),
+    [
+        (True, None, {"earlier"}, "earlier"),  # the program has turned to another store
+        (True, None, {"earlier", "later"}, "earlier"),
+        (True, "earlier", {"earlier"}, "earlier"),  # a bucket of the same name is no substitute
+        (True, "earlier", {"earlier", "later"}, "later"),  # as with renewed keys
+        (False, None, set(), "later"),  # the program has configured its store after the start
+        (False, "later", set(), "earlier"),
+    ],
+)
+def test_the_child_takes_the_settings_that_reach_the_backup(
+    s3, own_settings, way, uploaded, refusing, has_backup, chosen
+):
+    with running_s3() as other:
+        servers, settings = {"earlier": s3, "later": other}, StoreSettings()
+        if uploaded:
+            settings.note_upload(current_settings())
+        point_at(other, way)
+        for name, server in servers.items():
+            server.objects = {"app/piece": b""} if name in has_backup else {}
+            server.deny = lambda method, query, name=name: name == refusing
+        settings.for_child().apply("s3://backups/app")
+        servers[chosen].deny = lambda method, query: False
+        locate("s3://backups/app").put("last", b"")
+        assert [name for name, server in servers.items() if "app/last" in server.objects] == [chosen]

@@ -5,6 +5,8 @@ import sys
 import pytest
 
 from raftkv.net.loopback import HOST, Ports
+from raftkv_bench.systems.s3_server import running_s3
+from tests.backup.restored_nodes import run
 from tests.waiting import run_program
 
 PROGRAM = """
@@ -35,3 +37,17 @@ def test_the_last_writes_are_uploaded_while_the_interpreter_exits(tmp_path, requ
         done = run_program([sys.executable, "-c", PROGRAM, tmp_path / number, f"{HOST}:{Ports.free(1).peer[0]}", url])
         assert "backup_log_incomplete" not in done.stderr
         assert done.stdout.strip() == number
+
+
+@pytest.mark.long
+def test_the_last_upload_goes_to_the_store_of_the_earlier_ones(tmp_path, s3):
+    """The other store has a bucket of the same name."""
+    with running_s3() as other:
+        ending = f"""
+import fsspec
+fsspec.config.conf["s3"] = {{"endpoint_url": "http://{HOST}:{other.server_port}"}}
+node.client.set("state", "finished")
+"""
+        peer = f"{HOST}:{Ports.free(1).peer[0]}"
+        run_program([sys.executable, "-c", PROGRAM + ending, tmp_path, peer, "s3://backups/app"])
+    assert "finished" in run("export", "s3://backups/app")

@@ -22,7 +22,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from raftkv.backup.at_exit import only_child_reaches
+from raftkv.backup.at_exit import StoreSettings, only_child_reaches
 from raftkv.backup.child import ChildBackupSet
 from raftkv.backup.location import Location
 from raftkv.backup.manifest import Source
@@ -109,6 +109,7 @@ class BackupSchedule:
         self.may_be_mount = "://" not in self._where or self._where.startswith(("file://", "sftp://", "ssh://"))
         self.connected = connected
         """None after a failure."""
+        self.store_settings = StoreSettings()
         self._stall_s = STALL_S
         self._watchdog: Watchdog | None = None
         self._has_failed = False
@@ -221,6 +222,7 @@ class BackupSchedule:
         must_exist = self._settings.restore_if_empty
         destination = Destination(self._where, identity.cluster_name, identity.cluster_id.hex(), origin, must_exist)
         if self.uses_child or (self.upkeep is not None and only_child_reaches(self._where)):
+            destination = replace(destination, at_exit=self.store_settings.for_child())
             with closing(ChildBackupSet(destination, watchdog.note_progress)) as self._child:
                 for warning in self._child.warnings():
                     self._warn_unverified(warning)

@@ -95,6 +95,7 @@ class LogUpkeep:
             in_child=schedule.uses_child,
             connected=schedule.connected,
             hedges=hedges,
+            settings=schedule.store_settings,
         )
 
     def needs_new_child(self) -> bool:
