@@ -63,6 +63,9 @@ from raftkv.objects.transactions.keyed_overlays import DictOverlay
 from raftkv.objects.values.json_values import JsonValues, UnknownFields
 
 if TYPE_CHECKING:
+    from typing_extensions import TypeForm
+
+if TYPE_CHECKING:
     from raftkv.kv.answer_cache import Cell
 
 Value = TypeVar("Value")
@@ -585,16 +588,26 @@ class ReplicatedDict(DictOperations[Value], dict_views.Viewed, MutableMapping[An
     """
 
     @overload
-    def __init__(self: ReplicatedDict[Any], where: Source, name: str) -> None: ...
+    def __init__(
+        self: ReplicatedDict[Any],
+        where: Source,
+        name: str,
+        values: None = None,
+        *,
+        unknown_fields: UnknownFields = None,
+    ) -> None: ...
 
     @overload
     def __init__(
         self, where: Source, name: str, values: type[Value], *, unknown_fields: UnknownFields = None
     ) -> None: ...
 
+    @overload
     def __init__(
-        self, where: Source, name: str, values: type[Value] | None = None, *, unknown_fields: UnknownFields = None
-    ) -> None:
+        self, where: Source, name: str, values: TypeForm[Value], *, unknown_fields: UnknownFields = None
+    ) -> None: ...
+
+    def __init__(self, where: Source, name: str, values: Any = None, *, unknown_fields: UnknownFields = None) -> None:
         super().__init__(where, name, values, unknown_fields)
         if type(self).get is not ReplicatedDict.get:  # `d[key]` must go through a subclass's `get`
             self._scalars = frozenset()

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, assert_type
+from typing import Annotated, Any, Literal, Optional, assert_type
 
-from raftkv import Node, ReplicatedDict, ReplicatedQueue, ReplicatedSet, aio
+import msgspec
+
+from raftkv import Node, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
 
 
 def test_a_queue_takes_the_spellings_of_the_standard_library(node: Node) -> None:
@@ -15,6 +17,19 @@ def test_a_queue_takes_the_spellings_of_the_standard_library(node: Node) -> None
     jobs.put(value=3)
     assert assert_type(jobs.get(True, timeout=5), int) == 1
     assert [jobs.get(True, 5), jobs.get(block=True, timeout=5)] == [2, 3]
+
+
+def test_the_value_type_may_be_any_type_expression(node: Node) -> None:
+    numbers = assert_type(ReplicatedDict(node, "numbers", int | None), ReplicatedDict[int | None])
+    numbers["none"] = None
+    assert numbers.copy() == {"none": None}
+    assert_type(ReplicatedList(node, "list", Optional[int]), ReplicatedList[int | None])  # noqa: UP045
+    assert_type(ReplicatedQueue(node, "queue", Literal["a", "b"]), ReplicatedQueue[Literal["a", "b"]])
+    assert_type(ReplicatedDict(node, "sizes", Annotated[int, msgspec.Meta(ge=0)]), ReplicatedDict[int])
+    assert_type(ReplicatedDict(node, "any", None), ReplicatedDict[Any])
+    assert_type(aio.ReplicatedDict(node, "dict", int | str), aio.ReplicatedDict[int | str])
+    assert_type(aio.ReplicatedList(node, "list", int | str), aio.ReplicatedList[int | str])
+    assert_type(aio.ReplicatedQueue(node, "queue", int | str), aio.ReplicatedQueue[int | str])
 
 
 def test_a_set_may_have_a_member_type(node: Node) -> None:
