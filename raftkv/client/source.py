@@ -10,6 +10,7 @@ source into a client. Invariants:
 from __future__ import annotations
 
 import asyncio
+import os
 import weakref
 from collections import deque
 from collections.abc import AsyncGenerator, Hashable
@@ -78,7 +79,9 @@ class Resolver:
         self._opened: tuple[object, _SharedClient, Any] | None = None
         """The event loop for which a client was opened, its owner, and the view of it that this resolver uses."""
         if isinstance(self.source, str):
-            parse_url(self.source)
+            check_url(self.source, owner, blocking=blocking)
+        elif isinstance(self.source, os.PathLike):
+            raise InvalidSettings(_needs_a_node(owner, blocking))
         elif self.node is None and not self._is_client and not isinstance(self.source, Portable):
             raise InvalidSettings(_wrong_source(owner, type(self.source).__name__, blocking))
 
@@ -121,6 +124,16 @@ class Resolver:
         return vars(self) | {"source": source, "node": None, "_is_client": False, "_opened": None}
 
 
+def check_url(text: str, owner: str, *, blocking: bool = True) -> None:
+    """Raise `InvalidSettings` unless `text` is a valid URL. The message allows for a path, as `shelve.open` takes."""
+    try:
+        parse_url(text)
+    except InvalidSettings:
+        if "://" in text:
+            raise
+        raise InvalidSettings(_needs_a_node(owner, blocking)) from None
+
+
 def portable_of(source: Source | AsyncSource | Portable) -> Portable:
     """Return what stands for `source` in another process.
 
@@ -135,6 +148,16 @@ def portable_of(source: Source | AsyncSource | Portable) -> Portable:
         portable = source.portable()
         return replace(portable, view=replace(portable.view, reads="local"))
     return Portable.of_client(source)
+
+
+def _needs_a_node(owner: str, blocking: bool) -> str:
+    """Return the message for a path, or for an address without a scheme. It quotes neither: that may be a password."""
+    return (
+        f"{owner} needs a raftkv.Node, a client, or a URL with a scheme, such as raftkv://host:7001. "
+        "To keep the data in a directory, open a node there:\n"
+        f'    {"with" if blocking else "async with"} raftkv.Node("data") as node:\n'
+        f"        {'Machine.replicated' if owner == 'Machine' else owner}(node, ...)"
+    )
 
 
 def _wrong_source(owner: str, found: str, blocking: bool) -> str:

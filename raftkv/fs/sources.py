@@ -8,6 +8,7 @@ from typing import Any
 
 from raftkv.client import Client
 from raftkv.client.channel import settings_of
+from raftkv.client.source import check_url
 from raftkv.client.url import Address, parse_url
 from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.fs.paths import PROTOCOL, split_url
@@ -75,6 +76,8 @@ def open_source(url: Any, nodes: str, options: dict[str, Any]) -> tuple[Any, boo
         if options:
             raise InvalidSettings(f"the option {min(options)!r} needs a URL; set it on the client or node instead")
         return url, False
+    if url is not None and "://" not in url:
+        check_url(url, "FileSystem")
     secure = any(name.startswith("tls_") and value for name, value in options.items())
     named = f"{'raftkvs' if secure else 'raftkv'}://{nodes}"
     if url is None:
