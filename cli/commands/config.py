@@ -138,7 +138,7 @@ def _summary(settings: NodeSettings) -> str:
 
 @config.command(cls=SettingsCommand)
 @config_option
-@node_options(per_node=True)
+@node_options(per_node=True, required_label="")
 @json_option
 @click.pass_context
 def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:

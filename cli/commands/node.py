@@ -98,11 +98,12 @@ def _type_of(field: UserField) -> click.ParamType[Any]:
     return types[field.type]
 
 
-def node_options(*, per_node: bool) -> Callable[[_Function], _Function]:
+def node_options(*, per_node: bool, required_label: str = "required") -> Callable[[_Function], _Function]:
     """Return a decorator that adds an option for each user-settable node setting.
 
     Args:
-        placing: Whether to include the settings that differ per node, such as its name, addresses and peers.
+        per_node: Whether to include the settings that differ per node, such as its name, addresses and peers.
+        required_label: See `Setting`.
     """
 
     def decorate(function: _Function) -> _Function:
@@ -117,6 +118,7 @@ def node_options(*, per_node: bool) -> Callable[[_Function], _Function]:
                     type=_type_of(field),
                     show_default=default not in (None, False),
                     help=field.about.help,
+                    required_label=required_label,
                     **({"required": True} if default is MISSING else {"default": default}),
                 )
                 function = decorator(function)
@@ -179,7 +181,7 @@ def _initial_members(ctx: click.Context, own: dict[str, Any]) -> dict[str, Addre
 
 @click.command(cls=SettingsCommand)
 @config_option
-@node_options(per_node=True)
+@node_options(per_node=True, required_label="required unless the node is standalone")
 @click.option("--stop-at-end-of-input", is_flag=True, hidden=True)  # for a parent process that supervises nodes
 @click.pass_context
 def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> None:
@@ -196,8 +198,12 @@ def node(ctx: click.Context, /, stop_at_end_of_input: bool, **given: object) -> 
         --client 127.0.0.1:700$N --peer 127.0.0.1:710$N \\
         --cluster n1=127.0.0.1:7101,n2=127.0.0.1:7102,n3=127.0.0.1:7103
 
-    Without --name, --cluster, --join and --config, no option is required: the node n1 forms a cluster of its own on
-    loopback, with the ports 7001 (clients), 7101 (peers) and 7201 (live page), and its data in ./raftkv-node.
+    By default the node is standalone, and needs no option: n1 forms a cluster of its own on loopback, with the ports
+    7001 (clients), 7101 (peers) and 7201 (live page), and its data in ./raftkv-node.
+
+    It is not standalone if you give --name, --cluster, --join, --config, a --peer that is not on loopback,
+    --advertise-peer, --initial-cluster-state, --standby, --restored or --trust-copy. Then --name, --data-dir, --client
+    and --peer are all required.
 
     On shutdown, a leader first transfers leadership.
 

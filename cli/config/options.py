@@ -102,15 +102,26 @@ class Setting(click.Option):
 
     Args:
         table: The TOML table that holds the key; empty for the top level.
+        required_label: What the help says of a required setting; empty if this command runs without it.
     """
 
-    def __init__(self, declarations: list[str], *, table: str = "", **attributes: Any) -> None:
+    def __init__(
+        self, declarations: list[str], *, table: str = "", required_label: str = "required", **attributes: Any
+    ) -> None:
         if not attributes.get("required"):
             attributes.setdefault("default", None)
         super().__init__(declarations, **attributes)
         self.key = f"{table}.{self.name}" if table else str(self.name)
         self.variable = PREFIX + self.key.replace(".", "_").upper()
         self.envvar = self.variable
+        self._required_label = required_label
+
+    def get_help_extra(self, ctx: click.Context) -> click.types.OptionHelpExtra:
+        """Return the remarks that the help shows in brackets."""
+        extra = super().get_help_extra(ctx)
+        if extra.pop("required", None) and self._required_label:
+            extra["required"] = self._required_label
+        return extra
 
     def handle_parse_result(
         self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]

@@ -16,6 +16,8 @@ The setting `data_dir` is the option `--data-dir`, the variable `RAFTKV_DATA_DIR
 
 [`raftkv.Node`](api-objects.md#raftkvnode) takes most settings as keyword arguments: the numeric ones, in milliseconds
 and bytes, and others such as `emulate_redis` and `backup_to`.
+
+A [standalone node](cli.md#raftkv-node) has defaults for the settings that are marked as required.
 """
 
 _TOPICS = {
