@@ -21,6 +21,15 @@ def test_nothing_is_loaded():
     assert not heavy & set(sys.modules)
 """
 
+WITH_A_DIRECTORY = """
+import raftkv
+
+def test_a_closed_node(tmp_path):
+    with raftkv.Node(tmp_path, client=None) as node:
+        node.client.set("greeting", "hello")
+    assert sum(path.stat().st_size for path in tmp_path.rglob("*")) >> 20 == 64
+"""
+
 
 def run_tests(text: str, directory: Path) -> str:
     """What pytest says of a file that holds `text`."""
@@ -39,6 +48,16 @@ def run_tests(text: str, directory: Path) -> str:
 def test_a_project_that_does_not_use_it_loads_nothing(tmp_path: Path) -> None:
     """pytest reads the plugin wherever raftkv is installed: no client, no server and no database comes with it."""
     assert "1 passed" in run_tests(UNUSED, tmp_path)
+
+
+@pytest.mark.long
+def test_a_closed_node_keeps_64_mib_unless_pytest_is_configured_as_the_guide_says(tmp_path: Path) -> None:
+    guide = (ROOT / "docs/guides/testing.md").read_text(encoding="utf-8")
+    [setting] = re.findall(r"`(tmp_path_retention_policy = .*?)`", guide)
+    options = f'[tool.pytest.ini_options]\n{setting}\naddopts = "--basetemp=base"\n'
+    (tmp_path / "pyproject.toml").write_text(options, encoding="utf-8")
+    assert "1 passed" in run_tests(WITH_A_DIRECTORY, tmp_path)
+    assert [path for path in (tmp_path / "base").rglob("*") if path.is_file()] == []
 
 
 @pytest.mark.long
