@@ -5,6 +5,8 @@
     command     the command, with its interactive and script modes
     arguments   refuses options that follow COMMAND
     prompt      line editing and completion
+    help        the shell's `help`
+    syntax      the syntax of each command
     history     the history file
     script      parses command files
     batches     groups the lines of a file for pipelining

@@ -28,12 +28,6 @@ from raftkv_cli.shell.quoting import BYTES
 from raftkv_cli.shell.render import for_terminal, has_error, plain
 from raftkv_cli.shell.script import Step, step_of, steps_of
 
-HELP = """\
-Type any command from docs/reference/commands.md, for example: SET greeting "hello\\n"
-Double quotes allow escapes ("a\\x00b"); single quotes do not ('x y'). TAB completes command names.
-MULTI, EXEC and WATCH apply to this connection. SUBSCRIBE prints messages until Ctrl-C.
-Ctrl-C discards the current line. exit, quit or Ctrl-D ends the shell."""
-
 
 class Shell:
     """Sends commands on one connection and prints their replies.
@@ -64,6 +58,8 @@ class Shell:
             Unavailable: The command had no effect.
             Uncertain: The command may have taken effect.
         """
+        if args and args[0].lower() == b"help":
+            return self._help(args, where)
         try:
             answer = self.connection.say(*args)
         except InvalidRequest as error:
@@ -95,6 +91,19 @@ class Shell:
                 sent = f"The lines up to line {batch[-1].line} were sent with it, and may have taken effect"
                 raise Uncertain(f"line {step.line}: {outcome}. {sent}. {unsent}")
         return not any(isinstance(outcome, ReplyError) for outcome in outcomes)
+
+    def _help(self, args: Sequence[bytes], where: str) -> bool:
+        """Answer `help` without a node. Return whether its topic exists."""
+        # Imported here so that the shell starts without loading the command table.
+        from raftkv_cli.shell.help import help_on
+
+        try:
+            text = help_on(args[1:])
+        except InvalidRequest as error:
+            self._print(args, ReplyError(f"ERR {error}"), where)
+            return False
+        write_result(f"{text}\n".encode(), report_broken_pipe=False)
+        return True
 
     def _listen(self, args: Sequence[bytes], message: Answer) -> Answer:
         """Print `message` and the following ones until Ctrl-C or until resubscribing fails. Return the last one."""
@@ -203,8 +212,6 @@ def interact(shell: Shell, prompt: Prompt) -> None:
                 continue
             case [b"exit" | b"quit"]:
                 return
-            case [b"help"]:
-                click.echo(HELP)
             case _:
                 _run_interactive(shell, words, step.repeat)
 
@@ -242,7 +249,8 @@ def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
 def shell(command: tuple[bytes, ...], history: bool, admin: Admin, timeout: float | None) -> None:
     """Run Redis commands interactively, from standard input, or as COMMAND.
 
-    The interactive shell has line editing, tab completion and history; type help for details.
+    The interactive shell has line editing, tab completion and history. Type help for details, or help SET for the
+    syntax of a command.
 
     Standard input is read as by redis-cli: one command per line, or RESP as for `redis-cli --pipe`. A number before a
     command repeats it, `quit` or `exit` ends the input, and a line that begins with # is a comment. From a file
