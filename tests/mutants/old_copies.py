@@ -1,5 +1,7 @@
 """Mutants of the rules for an old copy of a data directory."""
 
+from functools import partial
+
 from msgspec.structs import replace
 
 from raftkv.raft.node import Raft
@@ -104,7 +106,9 @@ def the_copy_of_a_sole_voter_campaigns_at_once(patch):
     patch.setattr(Raft, "listening_ticks", property(lambda self: 0))
 
 
-@plant("old-copy-sole-voter", by=Simulations(_HARM, SOLE_VOTER_COPY))
+@plant(
+    "old-copy-sole-voter", by=Checks((partial(core.test_a_sole_voter_waits_for_the_voters_that_a_peer_reports, ()),))
+)
 def the_copy_of_a_sole_voter_polls_nobody(patch):
     """It only waits for a leader, which does not contact a removed node."""
     patch.setattr(Restored, "met", lambda self, node: None)
