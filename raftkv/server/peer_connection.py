@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
 from typing import Protocol, cast
 
 from msgspec import Struct
 
 from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Payload
-from raftkv.codec.group_messages import GroupMessage, decode_group_message
+from raftkv.codec.group_messages import decode_group_message
 from raftkv.codec.handshake import (
     KIND_GROUP_MESSAGE,
     KIND_MESSAGE,
@@ -28,6 +27,7 @@ from raftkv.events import EventLogger
 from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
+from raftkv.server.peer_host import PeerHost
 from raftkv.server.settings import Address
 from raftkv.server.sockets import keep_alive, limit_unsent_bytes
 from raftkv.server.tls import NodeTls
@@ -93,8 +93,7 @@ class ConnectionOwner(Protocol):
     tls: NodeTls | None
     events: EventLogger
     from_groups: dict[Incoming, None]
-    on_message: Callable[[NodeId, PeerMessage], None]
-    on_group_message: Callable[[GroupMessage], None]
+    host: PeerHost
 
     def handshake(self, dialed: NodeId | None) -> Handshake: ...
     def group_handshake(self) -> Handshake: ...
@@ -286,7 +285,7 @@ class Connection(asyncio.Protocol):
                 f"(incarnation {message.incarnation}) to {message.to}"
             )
         self.last_received_s = time.monotonic()
-        self.network.on_message(hello.node, value)
+        self.network.host.on_message(hello.node, value)
 
     def lost(self) -> None:
         """Handle the end of the connection. Called once."""
@@ -376,7 +375,7 @@ class Incoming(Connection):
 
     def received(self, payload: Payload, hello: Hello) -> None:
         if self.is_group_link and payload.kind == KIND_GROUP_MESSAGE:
-            self.network.on_group_message(decode_group_message(payload.data))
+            self.network.host.on_group_message(decode_group_message(payload.data))
         else:
             super().received(payload, hello)
 

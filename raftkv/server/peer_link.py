@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Callable
 from typing import Protocol
 
 from raftkv.codec.handshake import (
@@ -41,13 +40,9 @@ class LinkOwner(ConnectionOwner, Protocol):
     """What a link needs of `peer_transport.PeerNetwork`, which documents these members."""
 
     rng: random.Random
-    is_voter: Callable[[NodeId], bool]
-    has_leader: Callable[[], bool]
-    on_dialed: Callable[[NodeId], None]
-    on_connected: Callable[[NodeId, Hello], None]
-    on_disconnected: Callable[[NodeId], None]
 
     def may_back_off(self, node: NodeId) -> bool: ...
+    def disconnected(self, node: NodeId) -> None: ...
     def guest_left(self, link: Link) -> None: ...
 
 
@@ -110,7 +105,7 @@ class Link:
         self.outgoing = connection
         self.dial_failure = self._logged_failure = ""
         self.own_address = None
-        self._network.on_dialed(self.node)
+        self._network.host.on_dialed(self.node)
         self._update_connected("")
 
     def incoming_opened(self, connection: Connection, hello: Hello) -> None:
@@ -156,13 +151,13 @@ class Link:
             self._network.events.info(
                 "peer_connected", peer=self.node, address=str(self.address), incarnation=hello.incarnation
             )
-            self._network.on_connected(self.node, hello)
+            self._network.host.on_connected(self.node, hello)
 
     def _mark_disconnected(self, reason: str) -> None:
         if self.connected:
             self.connected = False
             self._network.events.info("peer_disconnected", peer=self.node, reason=reason)
-            self._network.on_disconnected(self.node)
+            self._network.disconnected(self.node)
 
     @property
     def _other_address(self) -> Address:
@@ -233,7 +228,8 @@ class Link:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(QUIET_SECONDS):
                     await connection.done.wait()
-        may_vote = self._network.is_voter(self.node) or not self._network.has_leader()  # a joiner knows only one voter
+        host = self._network.host
+        may_vote = host.is_voter(self.node) or not host.has_leader()  # a joiner knows only one voter
         if self.outgoing is connection and self.incoming is None and may_vote:
             reason = (
                 f"{self.node} cannot reach this read-only node at {self._network.info.peer_address}; allow incoming "
@@ -250,7 +246,7 @@ class Link:
             return
         self.dial_failure, network = reason, self._network
         is_new = self.hello is None and time.monotonic() - self._created_s < QUIET_SECONDS
-        is_expected = (is_new or network.info.is_reader) and not network.is_voter(self.node)
+        is_expected = (is_new or network.info.is_reader) and not network.host.is_voter(self.node)
         if reason != self._logged_failure and not is_expected and address != self.own_address:
             self._logged_failure = reason
             self._network.events.warning("peer_unreachable", peer=self.node, address=str(address), reason=reason)

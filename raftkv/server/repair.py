@@ -23,6 +23,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.recovery.log_repair import Ending, Repair
 from raftkv.server.http import AdminPages, AdminServer, Check
+from raftkv.server.peer_host import StartingHost
 from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
@@ -36,7 +37,7 @@ HEALTH_MS = 500
 _Result = TypeVar("_Result")
 
 
-class RepairPhase:
+class RepairPhase(StartingHost):
     """The repair of one node's corrupt log.
 
     Args:
@@ -71,17 +72,10 @@ class RepairPhase:
         self._heard: dict[NodeId, Health] = {}
         self._events = event_logger().bind(node=settings.name)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="raftkv-repair")
+        self._origin = origin
         self._network = PeerNetwork(
-            info,
-            settings.secret or b"",
-            self._received,
-            self._connected,
-            lambda peer: self._guarded(self._repair.disconnected, peer),
-            tls=settings.tls,
-            other_secrets=settings.other_secrets,
+            info, settings.secret or b"", self, tls=settings.tls, other_secrets=settings.other_secrets
         )
-        self._network.origin = lambda: origin
-        self._network.on_superseded = self._superseded
         self._repair = Repair(
             settings.name, log, sorted(members), self._background, self._send, self._ended, info.incarnation
         )
@@ -163,21 +157,29 @@ class RepairPhase:
     def _send(self, peer: NodeId, value: object) -> bool:
         return self._network.send(peer, value)  # type: ignore[arg-type]  # a repair sends only peer messages
 
-    def _received(self, peer: NodeId, value: PeerMessage) -> None:
-        if isinstance(value, Health):
-            self._heard[peer] = value
-        self._guarded(self._repair.received, peer, value)
+    def _ended(self, ending: Ending) -> None:
+        self._finished.set()
 
-    def _connected(self, peer: NodeId, hello: Hello) -> None:
-        self._guarded(self._repair.connected, peer)
+    # The network's host.
 
-    def _superseded(self, reason: str) -> None:
+    def origin(self) -> Origin:
+        return self._origin
+
+    def on_superseded(self, reason: str) -> None:
         """Stop, because the cluster was recreated without this node and no peer will send it entries."""
         self._events.warning("node_removed", reason=reason)
         self._stop.set()
 
-    def _ended(self, ending: Ending) -> None:
-        self._finished.set()
+    def on_connected(self, node: NodeId, hello: Hello) -> None:
+        self._guarded(self._repair.connected, node)
+
+    def on_disconnected(self, node: NodeId) -> None:
+        self._guarded(self._repair.disconnected, node)
+
+    def on_message(self, node: NodeId, message: PeerMessage) -> None:
+        if isinstance(message, Health):
+            self._heard[node] = message
+        self._guarded(self._repair.received, node, message)
 
     # Health, status and metrics during the repair.
 

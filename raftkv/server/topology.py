@@ -70,9 +70,6 @@ class Topology:
         self.new_group: Sequence[str] = ()
         """The peer addresses of the group to which this standby is moving."""
         self.restore = RestoreGuard(settings, disk, identity, network, self._refuse, events)
-        network.on_superseded = self._superseded
-        network.on_successor = self._join_epoch
-        network.on_foreign = self._dialed_by_other_cluster
 
     def members_changed(self, view: View) -> None:
         """Keep connections to the members in `view`."""
@@ -134,7 +131,7 @@ class Topology:
                 self._events.error("peer_address_unusable", peer=node, reason=str(error))
             return None
 
-    def _dialed_by_other_cluster(self, caller: Hello) -> str:
+    def dialed_by_other_cluster(self, caller: Hello) -> str:
         """Act on a caller that has proved the secret. Return the reason for refusing the connection."""
         if self._founder.always_alone:
             return self._meet(caller, Stance.ALONE)
@@ -162,7 +159,8 @@ class Topology:
             reason += "; a SyncObj joins once it lists a member, and that member has called addNodeToCluster for it"
         return reason
 
-    def _join_epoch(self, member: Hello) -> None:
+    def join_epoch(self, member: Hello) -> None:
+        """Start again, to join the restored cluster of `member`. This node has no data."""
         self._join_through(
             member, f"{member.node} belongs to the restored cluster, in epoch {member.epoch}; joining it"
         )
@@ -183,7 +181,8 @@ class Topology:
         self.conflict = conflict
         self._stop.set()
 
-    def _superseded(self, reason: str) -> None:
+    def superseded(self, reason: str) -> None:
+        """Shut down gracefully, because the cluster was recreated without this node."""
         if self._stop.is_set():
             return
         self._events.warning("node_removed", reason=reason)

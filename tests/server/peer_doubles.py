@@ -13,6 +13,7 @@ import structlog
 from raftkv.codec.frames import FrameDecoder, FrameSender, Payload
 from raftkv.codec.handshake import KIND_MESSAGE, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.peer_messages import PeerMessage, SnapshotChunk, encode_message, stream_of
+from raftkv.server.peer_host import StartingHost
 from raftkv.server.peer_transport import NodeInfo, PeerNetwork
 from raftkv.server.settings import Address
 from tests.server.journal import Journal
@@ -35,8 +36,8 @@ def facts(name: str, boot: int = 1, **changes: Any) -> NodeInfo:
     return msgspec.structs.replace(own, **changes)
 
 
-class Node:
-    """A `PeerNetwork` with a journal of its events: ("up", node, boot), ("down", node), ("value", node, value)."""
+class Node(StartingHost):
+    """A `PeerNetwork`, and as its host a journal of its events: ("up", node, boot), ("down", node), ("value", node, value)."""
 
     def __init__(self, own: NodeInfo, secret: bytes = SECRET) -> None:
         self.journal = Journal()
@@ -44,15 +45,22 @@ class Node:
         self.network = PeerNetwork(
             own,
             secret,
-            lambda node, value: self.journal.add(("value", node, value)),
-            lambda node, hello: self.journal.add(("up", node, hello.boot)),
-            lambda node: self.journal.add(("down", node)),
+            self,
             rng=random.Random(1),
             logger=structlog.wrap_logger(
                 None, processors=[self._log], wrapper_class=structlog.make_filtering_bound_logger(0)
             ),
         )
         self.address = NOWHERE
+
+    def on_connected(self, node: str, hello: Hello) -> None:
+        self.journal.add(("up", node, hello.boot))
+
+    def on_disconnected(self, node: str) -> None:
+        self.journal.add(("down", node))
+
+    def on_message(self, node: str, message: PeerMessage) -> None:
+        self.journal.add(("value", node, message))
 
     def _log(self, logger: object, method: str, event: Any) -> Any:
         self.logged.append(dict(event))

@@ -95,8 +95,8 @@ def test_a_reader_names_the_older_voter_that_does_not_dial_it(run, monkeypatch, 
 
     async def main():
         two, accepted = reader(), asyncio.Queue()
-        two.network.has_leader = lambda: has_joined
-        two.network.is_voter = lambda node: has_joined
+        two.has_leader = lambda: has_joined
+        two.is_voter = lambda node: has_joined
         async with await asyncio.start_server(
             lambda *ends: accepted.put_nowait(Stranger(*ends)), "127.0.0.1", 0
         ) as port:

@@ -12,7 +12,7 @@ def test_a_connected_peer_that_reports_another_founding_is_disconnected():
 
     async def main():
         real, empty = Node(facts("n1")), Node(facts("n2"))
-        real.network.origin = lambda: Origin(b"real")
+        real.origin = lambda: Origin(b"real")
         addresses = {"n1": await real.network.listen(ANYWHERE), "n2": await empty.network.listen(ANYWHERE)}
         for node in (real, empty):
             node.network.set_peers(addresses)
@@ -20,7 +20,7 @@ def test_a_connected_peer_that_reports_another_founding_is_disconnected():
             await real.up("n2")
             real.network.disconnect_if_unfit("n2", b"real")
             assert real.network.connected("n2") is not None
-            empty.network.origin = lambda: Origin(b"second")
+            empty.origin = lambda: Origin(b"second")
             real.network.disconnect_if_unfit("n2", b"second")
             assert real.network.connected("n2") is None
             await real.refusal("founded separately")

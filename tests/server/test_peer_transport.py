@@ -68,7 +68,7 @@ def test_a_greeting_arrives_before_the_peer_dials_back(run: Run) -> None:
 
     async def main() -> None:
         one, two = Node(facts("n1")), Node(facts("n2"))
-        one.network.on_dialed = lambda node: one.network.send(node, UsersRevision(7, greeting=True))
+        one.on_dialed = lambda node: one.network.send(node, UsersRevision(7, greeting=True))
         two.network.set_peers({"n1": NOWHERE})
         one.network.set_peers({"n2": await two.listen()})
         await two.journal.wait(lambda _: two.values, "the greeting")

@@ -13,14 +13,21 @@ from tests.server.peer_doubles import SECRET, Node, close, facts
 DECISION = Decision(b"f" * 16, "child", None)
 
 
+class GuardedNode(Node):
+    """Refuses every peer in every way that a host can, and records the other groups' messages."""
+
+    veto = on_foreign = on_superseded = objection = lambda *_: "a guard"
+
+    def on_group_message(self, message):
+        self.journal.add(("value", "", message))
+
+
 @contextlib.asynccontextmanager
 async def linked(secret=SECRET, tls=None):
     """Yield links and their receiver, which has the sender's name in another cluster and epoch, with all its guards."""
-    sender, receiver = Node(facts("n1", cluster_id=b"d" * 16, epoch=3), secret), Node(facts("n1"))
-    network, add = receiver.network, receiver.journal.add
-    network.tls = sender.network.tls = tls
-    network.on_group_message = lambda message: add(("value", "", message))
-    network.veto = network.on_foreign = network.on_superseded = network.version_objection = lambda *_: "a guard"
+    sender, receiver = Node(facts("n1", cluster_id=b"d" * 16, epoch=3), secret), GuardedNode(facts("n1"))
+    add = receiver.journal.add
+    receiver.network.tls = sender.network.tls = tls
     await receiver.listen()
     links = GroupLinks(sender.network, lambda address: add(("failed", address)))
     try:

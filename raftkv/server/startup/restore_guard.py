@@ -135,8 +135,7 @@ class RestoreGuard:
         """The peer addresses that have not answered since the node began to serve."""
         self.refusals: dict[str, str] = {}
         """Those at which a handshake was refused when they were last asked, with the reason."""
-        if self._original:
-            network.restore_phase, network.veto = RestorePhase.ASKING, self._dialed
+        self.phase = RestorePhase.ASKING if self._original else RestorePhase.NONE
 
     async def consult(self, elsewhere: Sequence[Address], listen_s: float, stop: asyncio.Event) -> None:
         """Return when the node may serve, or `stop` is set. The peer port must be listening.
@@ -149,7 +148,7 @@ class RestoreGuard:
         Raises:
             InvalidSettings: the node must not serve.
         """
-        if not self._network.restore_phase:
+        if not self.phase:
             return
         addresses = {*(self._settings.cluster or {}).values(), *elsewhere} - {self._settings.peer_address}
         while True:
@@ -167,7 +166,7 @@ class RestoreGuard:
             if not any(one.restore_phase == RestorePhase.ASKING and one.node > name for one in self._rivals(answers)):
                 break
             listen_s = _RETRY_SECONDS
-        self._network.restore_phase = RestorePhase.SERVING
+        self.phase = RestorePhase.SERVING
         await self._supersede(answers)
         if silent := sorted(map(str, addresses - answers.keys())):
             self.unconfirmed = silent
@@ -178,8 +177,8 @@ class RestoreGuard:
 
     def members_changed(self, count: int) -> None:
         """End the rules once the cluster has a second member. Raises `StorageError` if the disk failed."""
-        if count > 1 and self._network.restore_phase:
-            self._network.restore_phase, self._network.veto = RestorePhase.NONE, None
+        if count > 1 and self.phase:
+            self.phase = RestorePhase.NONE
             self.unconfirmed, self.refusals = [], {}
             self.close()
             self._disk.unlink(RESTORED_PATH)
@@ -205,7 +204,7 @@ class RestoreGuard:
             disk.unlink(REFUSED_PATH)
 
     async def _keep_asking(self, addresses: Collection[Address]) -> None:
-        while self._network.restore_phase:
+        while self.phase:
             await asyncio.sleep(ASK_INTERVAL_SECONDS)
             known = set(self.refusals)
             answers = await self._ask(addresses)
@@ -236,7 +235,7 @@ class RestoreGuard:
 
     def _rivals(self, answers: dict[Address, Hello]) -> list[Hello]:
         """Return the answers, without those of the other groups of a sharded cluster."""
-        is_sharded, own = self._network.is_sharded(), self._identity.first_cluster_id
+        is_sharded, own = self._network.host.is_sharded(), self._identity.first_cluster_id
         return [one for one in answers.values() if not is_sharded or one.first_cluster_id == own]
 
     async def _supersede(self, answers: dict[Address, Hello]) -> None:
@@ -247,10 +246,10 @@ class RestoreGuard:
                     async with asyncio.timeout(INQUIRY_SECONDS):
                         await shake_hands(self._network.handshake(peer.node), self._settings.tls, address)
 
-    def _dialed(self, caller: Hello) -> str | None:
+    def veto(self, caller: Hello) -> str | None:
         """Return a reason to refuse `caller`, which has proved the secret, or None."""
         name = self._identity.node
-        if self._network.restore_phase is RestorePhase.ASKING and caller.node != OBSERVER:
+        if self.phase is RestorePhase.ASKING and caller.node != OBSERVER:
             if not caller.is_inquiry:
                 self._callers[caller.node] = caller
             return f"node {name} was restored from a backup, and is asking its peers"
@@ -261,10 +260,9 @@ class RestoreGuard:
 
     def _judge(self, peers: Collection[Hello]) -> InvalidSettings | None:
         """Store and return the refusal if the node must not serve beside `peers`."""
-        phase = self._network.restore_phase
-        if not phase or (reason := conflict_with(self._identity, self._original, phase, peers)) is None:
+        if not self.phase or (reason := conflict_with(self._identity, self._original, self.phase, peers)) is None:
             return None
-        if phase is RestorePhase.SERVING:
+        if self.phase is RestorePhase.SERVING:
             reason += f"; writes that {self._identity.node} has acknowledged since the restore are not in that cluster"
         with contextlib.suppress(StorageError):  # the node stops anyway
             store_mark(self._disk, REFUSED_PATH, self._identity.cluster_id, reason)
