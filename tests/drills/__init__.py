@@ -8,6 +8,8 @@ the same node would not cause.
     test_drills.py   the runbooks
     test_total_loss.py  the runbook for the loss of all machines
     test_patroni.py  Patroni behind a firewall: patroni_procedures.py on a patroni_cluster.py
+    test_web_program.py  a PySyncObj web program on three machines: web_procedures.py
+    namespaces.py    isolates those two
     deployment.py    a cluster from `raftkv init`, and HAProxy in front of it
     process.py       a child process and its log
     program.py       what the programs share, and the verdict

@@ -1,0 +1,22 @@
+"""Runs a drill in namespaces of its own, which have no route to other machines."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.drills.process import Process
+
+ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+"""The end of the PID namespace also ends every process that the drill has left, such as PostgreSQL."""
+
+
+def run_isolated(setup, module, directory, environment):
+    """Run `module` as the arguments of the shell script `setup`, and fail with its output unless it succeeds."""
+    isolated = [*ISOLATED, "sh", "-ec", setup, "sh"]
+    if subprocess.run([*isolated, "true"], env=environment, check=False).returncode:
+        pytest.skip("needs permission to create namespaces")
+    command = [*isolated, sys.executable, "-m", module, directory]
+    with Process(command, directory / "drill.log", env=environment, cwd=Path(__file__).parents[2]) as drill:
+        assert drill.wait() == 0, drill.output()
