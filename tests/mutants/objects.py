@@ -11,7 +11,7 @@ from raftkv.kv.commands import hashes
 from raftkv.objects.machine import loading, outcomes
 from raftkv.objects.machine.hidden_state import HiddenState
 from raftkv.objects.machine.journal import EntryId, Journal
-from raftkv.objects.syncobj import admin_protocol, passwords, state
+from raftkv.objects.syncobj import admin_protocol, member, passwords, state
 from raftkv.objects.syncobj.signed_pickle import Signer, unpickle
 from raftkv.objects.values import unknown_fields
 from raftkv.objects.write_coalescing import WriteCoalescer
@@ -19,7 +19,13 @@ from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import test_leaderless, test_read_cache, test_unknown_fields, test_write_coalescing
 from tests.objects.machine import test_class_changes, test_journal_follower, test_restored_types
-from tests.objects.syncobj import test_admin_protocol, test_passwords, test_positions, test_signed_pickle
+from tests.objects.syncobj import (
+    test_admin_protocol,
+    test_new_directory,
+    test_passwords,
+    test_positions,
+    test_signed_pickle,
+)
 
 
 @plant("journal-retention", by=Checks((test_journal_follower.test_records_after_a_snapshot_are_kept,), r"\[b'early'\]"))
@@ -169,3 +175,12 @@ def an_attached_process_keeps_an_outdated_answer(patch: pytest.MonkeyPatch) -> N
     patch.setattr(
         read_cache.Fetch, "_confirm", lambda fetch, reply: confirm(fetch, reply) or fetch._cache.keys[fetch._args[1:2]]
     )
+
+
+@plant(
+    "wiped-node",
+    by=Checks((test_new_directory.test_a_member_that_had_joined_is_not_ready_before_it_votes_again,), "without a vote"),
+)
+def a_syncobj_with_a_new_directory_is_ready_without_a_vote(patch: pytest.MonkeyPatch) -> None:
+    """A rolling restart then stops the next node, and a cluster without files loses its majority for good."""
+    patch.setattr(member.Member, "missing_vote", lambda member: "")

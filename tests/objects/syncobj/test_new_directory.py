@@ -1,11 +1,15 @@
 """A member that returns with a new data directory, as in a rolling restart that adds `journalFile`."""
 
+import tempfile
+from contextlib import ExitStack
+
 import pytest
 
+from raftkv.objects.syncobj import SyncObjConf
 from raftkv.objects.syncobj.member import Member
 from raftkv.raft.leader import Leader
 from raftkv_cli.polling import wait_until
-from tests.objects.syncobj.conftest import SECONDS, addresses
+from tests.objects.syncobj.conftest import QUICK, SECONDS, Counter, addresses
 from tests.objects.syncobj.membership import all_vote
 
 pytestmark = pytest.mark.long
@@ -61,3 +65,22 @@ def test_a_new_member_is_ready_before_it_votes(make, tmp_path, monkeypatch):
     first = ready(make(dynamicMembershipChange=True))
     new = make(others=[first.selfNode], journalFile=str(tmp_path / "journal"), dynamicMembershipChange=True)
     assert not votes(ready(new))
+
+
+def test_a_member_that_had_joined_is_not_ready_before_it_votes_again(monkeypatch):
+    places = addresses(3)
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+
+        def start(place, others, **conf):
+            counter = Counter(place, others, conf=SyncObjConf(**QUICK, dynamicMembershipChange=True, **conf))
+            stack.callback(counter.destroy_synchronous)
+            return counter
+
+        ready(start(places[0], []))
+        ready(start(places[1], places[:1]))
+        ready(start(places[2], places)).destroy_synchronous()
+        monkeypatch.setattr(Leader, "_promote_learners", lambda leader: None)
+        back = start(places[2], places, journalFile=f"{folder}/journal")
+        engine = back._SyncObj__engine
+        wait_until("it is a learner", lambda: back.isReady() or "kept up" in engine._missing_vote, SECONDS)
+        assert not back.isReady(), "ready without a vote"
