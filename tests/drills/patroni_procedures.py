@@ -1,4 +1,4 @@
-"""The procedures of the guide's section on Patroni, as a program that `test_patroni` runs in its namespaces."""
+"""The procedures of the manual's page on Patroni, as a program that `test_patroni` runs in its namespaces."""
 
 import re
 import shutil
@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.drills.patroni_cluster import COMMANDS, LAUNCHER, PatroniCluster
 from tests.waiting import run_program, wait_until
 
-GUIDE = Path(__file__).parents[2] / "docs/guides/pysyncobj.md"
+GUIDE = Path(__file__).parents[2] / "docs/operations/patroni.md"
 
 
 def start_on_pysyncobj(cluster):
