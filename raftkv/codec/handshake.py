@@ -57,7 +57,7 @@ from msgspec import Meta, Struct
 
 from raftkv.codec.frames import Payload, Stream, encode_frame
 from raftkv.codec.meeting import OTHER_CLUSTER as OTHER_CLUSTER
-from raftkv.codec.meeting import Relation, Side, refusal_of, relation_of, with_safe_advice
+from raftkv.codec.meeting import WRONG_NODE, Relation, Side, refusal_of, relation_of, with_safe_advice
 from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.text.files import plain_secret
@@ -352,9 +352,9 @@ class Handshake:
         if hello.node == own.node:
             return f"both sides say that they are node {own.node}"
         if self._dialed and self._dialed != hello.node:
-            return f"node {self._dialed} was dialed and node {hello.node} answered: is an address wrong?"
+            return f"node {self._dialed} {WRONG_NODE} and node {hello.node} answered: is an address wrong?"
         if hello.to != own.node and not hello.is_inquiry:
-            return f"node {hello.to} was dialed, but this is node {own.node}: is an address wrong?"
+            return f"node {hello.to} {WRONG_NODE}, but this is node {own.node}: is an address wrong?"
         # Another epoch is never admitted, but must get far enough to learn which of the two is obsolete.
         return None if hello.is_other_epoch(own) else self._admit(hello)
 

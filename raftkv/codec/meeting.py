@@ -20,10 +20,11 @@ from msgspec import Struct
 from raftkv.codec.origin import UNKNOWN_ORIGIN, Origin
 from raftkv.raft.types import NodeId
 
-# A refusal is only text, so nodes of every release recognise these by their words.
+# A refusal is only text, so nodes of every release recognise these by their words. See docs/internals/format-peer.md.
 OTHER_CLUSTER: Final = "belongs to cluster"
 OTHER_FOUNDING: Final = "founded separately"
 NEEDS_JOIN: Final = "was set up for another cluster"
+WRONG_NODE: Final = "was dialed"
 _OLD_ADVICE: Final = (": start both with the same --cluster-name and --cluster, or empty", ": keep one, and empty")
 
 _EXACT_ENTRIES: Final = 20

@@ -3,10 +3,11 @@
 import random
 from unittest import mock
 
-from raftkv.codec import frames, handshake, peer_messages
+from raftkv.codec import frames, handshake, meeting, peer_messages
 from raftkv.kv.replies import encode_replies
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions.rules import Rules
+from raftkv.membership import join
 from raftkv.replica.state_drop import DROPPED
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
@@ -36,6 +37,15 @@ JSON_TYPES = {
     "tasks list": "raftkv.tasks:TaskInfo",
 }
 """The class that each command prints with --json."""
+REFUSAL_PHRASES = (
+    meeting.OTHER_CLUSTER,
+    meeting.OTHER_FOUNDING,
+    meeting.NEEDS_JOIN,
+    meeting.WRONG_NODE,
+    handshake.WRONG_SECRET,
+    join._NAME_TAKEN,
+)
+"""What a node writes into a refusal, and looks for in a peer's."""
 
 
 class StateMachine:
