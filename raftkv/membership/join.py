@@ -142,6 +142,8 @@ class JoinProtocol:
         """Whether this node has run under the name of a member with another data directory."""
         self._successors: dict[NodeId, Incarnation] = {}
         """The nodes that this one has seen doing so while it led."""
+        self._awaits_role = member.standby and not self._is_listed()
+        """Whether this node has asked to be a standby, and has yet to see itself as a standby or a voter."""
         self._announced_ms = 0
         self._led_ms: int | None = None
         """When a leader was last known, or the time of the first tick."""
@@ -165,9 +167,27 @@ class JoinProtocol:
             learners=list(configuration.learners),
             **({"outgoing": list(configuration.outgoing)} if configuration.outgoing else {}),
         )
+        self._check_role(view)
         self._replica.members_changed()
         self._listener.members_changed(view)
         return True
+
+    def _is_listed(self) -> bool:
+        """Return whether the log lists this incarnation of the node."""
+        raft = self._replica.raft
+        return raft.membership.index > 0 and raft.view.incarnations.get(raft.node) == self._member.incarnation
+
+    def _check_role(self, view: View) -> None:
+        """Warn if this node votes without having been the standby that it asked to be."""
+        node, configuration = self._replica.node, view.configuration
+        if self._awaits_role and self._is_listed():
+            self._awaits_role = node not in (*configuration.voters, *configuration.standbys)
+            if node in configuration.voters:
+                reason = (
+                    "it has asked to be a standby, but votes because the last node of its name did. "
+                    f"To change that, run `raftkv member demote {node}`"
+                )
+                self._events.warning("standby_votes", reason=reason)
 
     # Announcing this node.
 
@@ -223,12 +243,7 @@ class JoinProtocol:
         """Return whether the log lists this incarnation of the node at its current address."""
         raft = self._replica.raft
         known = raft.view.member(raft.node)
-        return (
-            known is not None
-            and raft.membership.index > 0
-            and known.incarnation == self._member.incarnation
-            and known.peer_address == self._member.peer_address
-        )
+        return known is not None and self._is_listed() and known.peer_address == self._member.peer_address
 
     def _announcement(self) -> Announce:
         """Build this node's announcement. It asks to join until a committed configuration lists its incarnation."""
@@ -342,6 +357,8 @@ class JoinProtocol:
             if raft.membership.index > raft.committed:
                 return AnnounceResponse(Verdict.WAIT, "the membership is being changed")
             reason = f"it is not a member any more, says {raft.node}, which leads term {raft.term}"
+            if known is None:
+                reason += self._advice_on_returning(node, announce)
             return AnnounceResponse(Verdict.REMOVED, reason, configuration=raft.membership.index)
         if is_other and not announce.succeeds:
             self._successors[node] = announce.incarnation
@@ -364,6 +381,15 @@ class JoinProtocol:
         except (Busy, InvalidRequest, Refused) as error:
             return AnnounceResponse(Verdict.REFUSED if isinstance(error, InvalidRequest) else Verdict.WAIT, str(error))
         return AnnounceResponse(Verdict.MEMBER)
+
+    def _advice_on_returning(self, node: NodeId, announce: Announce) -> str:
+        """The log does not record who has removed a member."""
+        shards = self._replica.machine.shards
+        group = "" if shards is None else f" --group {shards.group}"
+        return (
+            ". An operator has removed it, or the autopilot after a long silence. To bring it back, run "
+            f"`raftkv member add {node}={announce.peer_address}{group}`, and start it again"
+        )
 
     def _check_version(self, node: NodeId, announce: Announce) -> AnnounceResponse | None:
         """Return the response to a node that may be unable to apply this leader's log, or None if it can."""

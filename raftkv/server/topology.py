@@ -59,7 +59,8 @@ class Topology:
         self._halt = halt
         self._events = events
         self._searches: list[asyncio.Future[None]] = []
-        self.removed = False
+        self.removed = ""
+        """Why this node is no longer a member; empty while it is one."""
         """Whether the node has learned that it is no longer a member."""
         self.conflict: InvalidSettings | None = None
         """Set if this node was founded or restored alone, and has then met a member of another cluster."""
@@ -87,7 +88,7 @@ class Topology:
 
     def dismissed(self, reason: str) -> None:
         """Shut down gracefully, because this node was removed from the cluster."""
-        self.removed = True
+        self.removed = reason
         self._stop.set()
 
     def leave_for(self, peers: Sequence[str]) -> None:

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.codec.attendance import AttendanceRecord, MemberKind
-from raftkv.codec.peer_messages import Health
+from raftkv.codec.peer_messages import AttendanceReport, Health
 from raftkv.membership.attendance import Attendance
 from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, Member
@@ -128,6 +128,18 @@ def test_a_leader_that_was_down_learns_that_the_member_was_back():
     group.start("n1", outdated)
     group.run(3, "n1")
     assert group.silent_s("n1") <= 3
+
+
+def test_a_new_member_inherits_neither_the_silence_nor_the_kind_of_its_predecessor():
+    """A node that has not learned of the replacement still reports the predecessor."""
+    old = Group(MemberKind.EPHEMERAL, incarnation=4)
+    old.kill("n4")
+    old.run(60, "n1")
+    new = Group(incarnation=5)
+    new.kill("n4")
+    new.start("n2", AttendanceRecord())
+    new.nodes["n2"].on_report("n1", AttendanceReport(old.nodes["n1"].record(), is_reply=True), new.now_ms)
+    assert (new.silent_s("n2"), new.nodes["n2"].kind("n4")) == (0, MemberKind.UNKNOWN)
 
 
 def test_a_complete_cluster_sends_and_stores_nothing():

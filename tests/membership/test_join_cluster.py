@@ -48,7 +48,11 @@ class Town:
             return True
 
         replica: Any = SimpleNamespace(
-            node=name, raft=self.network[name].raft, propose_change=self.change, versions=FixedVersions()
+            node=name,
+            raft=self.network[name].raft,
+            propose_change=self.change,
+            versions=FixedVersions(),
+            machine=SimpleNamespace(shards=None),
         )
         neighbours: Any = SimpleNamespace(
             members_changed=lambda view: None, seek=lambda node, address: None, dismissed=self.dismissed.append

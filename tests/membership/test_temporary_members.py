@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec.structs import replace
 
 from raftkv.codec.attendance import MemberKind
+from raftkv.codec.peer_messages import LeaveResponse
 from raftkv.membership.autopilot import AutopilotSettings
+from raftkv.membership.join import JoinProtocol
 from raftkv.membership.leaving import LEADERLESS_TIMEOUT_MS
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
@@ -162,6 +165,39 @@ def test_a_role_that_an_operator_gave_outlasts_a_restart():
         scene.join("n2", standby=True)
         scene.join("n3")
         assert (scene.configuration.voters, scene.configuration.standbys) == (("n1", "n2"), ("n3",))
+
+
+def test_only_a_standby_that_inherits_a_vote_warns_and_only_once():
+    with running(3) as scene:
+        warnings, start = [], JoinProtocol.__init__
+
+        def record_warnings(protocol, replica, *arguments):
+            start(protocol, replica, *arguments)
+            protocol._events = Mock(warning=lambda event, **fields: warnings.append((replica.node, event)))
+
+        with patch.object(JoinProtocol, "__init__", record_warnings):
+            scene.close(scene.join("n4"))
+            scene.join("n4", standby=True)
+            promoted = scene.join("n5", MemberKind.JOINED, standby=True)
+            scene.leader.replica.propose_change(Change(voters=(Member("n5"),)))
+            scene.run(1_000)
+            promoted.kill()
+            promoted.start()
+            scene.run(1_000)
+        assert {"n4", "n5"} <= {*scene.configuration.voters}
+        assert [node for node, event in warnings if event == "standby_votes"] == ["n4"]
+
+
+def test_a_closing_voter_ignores_the_confirmation_of_a_deposed_leader():
+    """That leader has not learned of the promotion, and finds nothing to change."""
+    with running(1) as scene:
+        node = scene.join("n2")
+        leaving = node.node.leaving
+        assert not leaving.poll(node.now_ms)
+        leaving.on_response(LeaveResponse(node.replica.raft.incarnation))
+        assert not leaving.poll(node.now_ms)
+        scene.until(lambda: leaving.poll(node.now_ms))
+        assert scene.configuration.voters == ("n1",)
 
 
 def test_closing_does_not_wait_without_a_majority():

@@ -94,6 +94,16 @@ def a_promoted_standby_always_keeps_its_vote(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Leaving, "_may_keep_vote", lambda self: True)
 
 
+@plant("leaver-has-no-vote", by=Checks((temporary.test_a_closing_voter_ignores_the_confirmation_of_a_deposed_leader,)))
+def a_voter_ends_on_any_confirmation(patch: pytest.MonkeyPatch) -> None:
+    """A closing node does not check whether it still votes."""
+
+    def trust(self, response):
+        self._is_done |= self.has_begun and response.incarnation == self._replica.raft.incarnation
+
+    patch.setattr(Leaving, "on_response", trust)
+
+
 @plant("ephemeral-voters-bounded", by=Checks((partial(temporary.test_killed_voters_do_not_pile_up, 3),)))
 def an_ephemeral_node_is_promoted_beside_a_dead_one(patch: pytest.MonkeyPatch) -> None:
     """A promotion does not wait for the demotion of a missing voter."""
@@ -126,6 +136,22 @@ def a_leader_trusts_only_its_own_record(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         Attendance, "on_report", lambda self, node, report, now_ms: report.is_reply or merge(self, node, report, now_ms)
     )
+
+
+@plant(
+    "silence-own-incarnation",
+    by=Checks((attendance.test_a_new_member_inherits_neither_the_silence_nor_the_kind_of_its_predecessor,)),
+)
+def a_record_of_any_incarnation_counts(patch: pytest.MonkeyPatch) -> None:
+    """What a report says of a name is taken for that name's present member."""
+    merge = Attendance.on_report
+
+    def merge_by_name(self, node, report, now_ms):
+        current = self._raft.view.incarnations
+        members = tuple(replace(one, incarnation=current.get(one.node, 0)) for one in report.record.members)
+        merge(self, node, replace(report, record=replace(report.record, members=members)), now_ms)
+
+    patch.setattr(Attendance, "on_report", merge_by_name)
 
 
 @plant("silence-needs-leader", by=Checks((attendance.test_time_without_a_running_leader_does_not_count,)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -112,8 +113,12 @@ def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
     admin = Admin(address)
     before = admin.leader_status()
     admin.at_members(before).change_members(before, [("remove", "n3")])
-    with pytest.raises(raftkv.Unavailable, match="removed from its cluster"):
+    with pytest.raises(raftkv.Unavailable, match=r"removed from its cluster.*autopilot") as raised:
         gone.start()
+    member = re.search("`raftkv member add (.*?)`", str(raised.value))[1]
+    before = admin.leader_status()
+    admin.at_members(before).change_members(before, [("add", member)])
+    assert gone.start().client.set("key", "value")
 
 
 def test_a_node_of_its_own_begins_with_nothing(own_logging: None) -> None:
