@@ -9,6 +9,7 @@ A suite is a list of scenarios. A scenario runs for a number of rounds, and each
     workloads/     the measurements
     systems/       starts and controls the servers of each system
     loads/         load generators and helper processes
+    cluster_load/  `raftkv bench load`: load on a running cluster, and the check for lost writes
     results        the results.json schema, and the recorder that workloads write to
     legacy_labels  translates the labels of release 0.1.0
     targets        performance targets and their verdicts
@@ -16,6 +17,6 @@ A suite is a list of scenarios. A scenario runs for a number of rounds, and each
     summary        the summary in words that opens the HTML report
     preflight      reports missing tools and a busy machine before a run
     tables, report, html_report, plots, plot_backend, terminal    output
-    histogram, interpreter, machine, polling, resp   utilities
-    excerpts, guarantees, spread                     standalone programs, run with `python -m`
+    disk_space, histogram, interpreter, machine, polling, resp    utilities
+    excerpts, guarantees, spread                                  standalone programs, run with `python -m`
 """

@@ -24,6 +24,21 @@ def pyplot() -> Any:
     return found
 
 
+def plain_log_axis(axes: Any) -> None:
+    """Make the y axis logarithmic, with labels such as 0.5, 20 and 1,000. Call this after drawing the data."""
+    from matplotlib import ticker
+
+    axes.set_yscale("log")
+    low, high = axes.get_ylim()
+    if high / low < 10:
+        locator = ticker.MaxNLocator(6, steps=(1, 2, 5, 10))
+    else:
+        locator = ticker.LogLocator(subs=(1, 2, 5) if high / low < 1000 else (1,), numticks=20)
+    axes.yaxis.set_major_locator(locator)
+    axes.yaxis.set_major_formatter("{x:,.10g}")
+    axes.yaxis.set_minor_locator(ticker.NullLocator())
+
+
 def save(figure: Any, path: Path) -> None:
     """Write `figure` to `path` and close it."""
     figure.savefig(path, dpi=120, metadata={"Date": None} if path.suffix == ".svg" else None)

@@ -266,6 +266,12 @@ class Recorder:
         curve.x.append(x)
         curve.y.append(y)
 
+    def warn(self, line: str) -> None:
+        """Record a reason to distrust the run. Duplicates are ignored."""
+        warnings = self._results.warnings = self._results.warnings or []
+        if line not in warnings:
+            warnings.append(line)
+
     def skip(self, why: str) -> None:
         """Record why a measurement was skipped. Duplicates are ignored."""
         line = f"{self._system}: {why}"

@@ -27,6 +27,7 @@ from msgspec import Struct
 from raftkv.net.loopback import HOST
 from raftkv_bench.histogram import encoded
 from raftkv_bench.loads.closed_loop import run_tool
+from raftkv_bench.loads.connection import Connection
 from raftkv_bench.polling import BenchmarkFailed
 
 GRACE_S = 30.0
@@ -95,35 +96,25 @@ class _Answer(NamedTuple):
     error: str
 
 
-class _Connection:
+class _Connection(Connection):
     """A connection and the scheduled times of its outstanding requests."""
 
     def __init__(self, plan: Plan) -> None:
-        self.socket = socket.create_connection((HOST, plan.port), timeout=GRACE_S)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        super().__init__(socket.create_connection((HOST, plan.port), timeout=GRACE_S), RECEIVE_BYTES)
         self.socket.setblocking(False)
-        self.unsent = b""
         self.due: deque[float] = deque()
-        self._reader = hiredis.Reader()
         self._plan = plan
         self._missing = plan.replies
         self._error = ""
 
-    def send(self) -> None:
-        """Send as much as the socket accepts."""
-        try:
-            self.unsent = self.unsent[self.socket.send(self.unsent) :]
-        except BlockingIOError:
-            return
-
     def receive(self) -> list[_Answer]:
         """Read from the socket and return the requests that are now complete."""
-        data = self.socket.recv(RECEIVE_BYTES)
-        if not data:
-            raise BenchmarkFailed("the server closed a connection")
-        self._reader.feed(data)
+        try:
+            replies = self.replies()
+        except ConnectionError as error:
+            raise BenchmarkFailed(str(error)) from error
         answered = []
-        while (reply := self._reader.gets()) is not False:
+        for reply in replies:
             if isinstance(reply, hiredis.ReplyError):
                 if not self._plan.may_fail:
                     raise BenchmarkFailed(f"a request failed with {reply}")

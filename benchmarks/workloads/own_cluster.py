@@ -1,17 +1,17 @@
-"""Throughput of a user's running cluster, through the Python client. Only keys under a new prefix are touched."""
+"""Throughput of a user's running cluster, with the load of `raftkv bench load`."""
 
 from __future__ import annotations
 
-import asyncio
-import random
-import secrets
 from pathlib import Path
 
-import raftkv
-from raftkv.client import AsyncClient
-from raftkv.errors import RaftkvError
-from raftkv_bench.loads.builtin import drive
-from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load
+from raftkv.client.url import parse_url
+from raftkv_bench.cluster_load import text
+from raftkv_bench.cluster_load.interrupts import counting_signals
+from raftkv_bench.cluster_load.nodes import RAFTKV
+from raftkv_bench.cluster_load.plan import Plan
+from raftkv_bench.cluster_load.result import Result
+from raftkv_bench.cluster_load.run import Observer, run
+from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.results import Recorder
 from raftkv_bench.workloads.throughput import record_measured
@@ -20,42 +20,36 @@ KEYS = 1_000
 
 
 def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float) -> None:
-    """Measure SET and GET at `server`, then delete the keys, also after an error or an interrupt."""
-    prefix = f"raftkv-bench:{secrets.token_hex(8)}:"
-    keys = [f"{prefix}{number}" for number in range(KEYS)]
-    try:
-        with raftkv.connect(server) as client:
-            client.execute("DEL", keys[0])  # write nothing if this user may not delete it
-            try:
-                asyncio.run(_run(server, keys, recorder, seconds))
-            finally:
-                try:
-                    pipeline = client.pipeline()
-                    for key in keys:  # one by one, because they may be in different groups
-                        pipeline.add("DEL", key)
-                    pipeline.execute()
-                except RaftkvError as error:
-                    raise BenchmarkFailed(f"the keys {prefix}* may remain: {error}") from error
-    except RaftkvError as error:
-        raise BenchmarkFailed(str(error)) from error
+    """Measure SET and GET at `server`. Each load deletes its keys, also after an error or an interrupt."""
+    for count in (1, 64):
+        for load in (Load("SET", count, seconds), Load("GET", count, seconds)):
+            recorder.set_status(load.label)
+            result = _run(server, load)
+            if result.keys_left:
+                raise BenchmarkFailed(f"the keys {result.prefix}* may remain")
+            if result.p50_ms is None or result.p99_ms is None:
+                raise BenchmarkFailed(f"every {load.operation} failed: {', '.join(result.errors_by_kind)}")
+            if result.errors:
+                recorder.warn(f"{load.label}: {result.errors:,} requests failed, and do not count towards the rate")
+            if any(one.product != RAFTKV for one in result.servers):
+                recorder.warn(f"the figures under raftkv are those of {text.products(result.servers)}")
+            measured = Measured(result.rate, result.p50_ms, result.p99_ms, result.client_cores, builtin_generator=True)
+            record_measured(recorder, load.operation, measured, count, "clients")
 
 
-async def _run(server: str, keys: list[str], recorder: Recorder, seconds: float) -> None:
-    value = random.randbytes(VALUE_BYTES)
-    async with AsyncClient(server) as client:
-
-        async def write() -> None:
-            # XX: a write that is still in flight after an interrupt must not recreate a deleted key.
-            await client.execute("SET", random.choice(keys), value, "XX")
-
-        async def read() -> None:
-            await client.execute("GET", random.choice(keys))
-
-        pipeline = client.pipeline()
-        for key in keys:
-            pipeline.add("SET", key, value)
-        await pipeline.execute()
-        for count in (1, 64):
-            for load, send in ((Load("SET", count, seconds), write), (Load("GET", count, seconds), read)):
-                recorder.set_status(load.label)
-                record_measured(recorder, load.operation, await drive([send] * count, load), count, "clients")
+def _run(server: str, load: Load) -> Result:
+    reads_percent = 100 if load.operation == "GET" else 0
+    plan = Plan(
+        clients=load.clients,
+        keys=KEYS,
+        value_bytes=VALUE_BYTES,
+        reads_percent=reads_percent,
+        duration_s=load.seconds,
+        check=False,
+    )
+    with counting_signals() as interrupts:
+        try:
+            return run(parse_url(server), plan, Observer(), interrupts)
+        finally:
+            if interrupts.count:
+                raise KeyboardInterrupt

@@ -24,6 +24,7 @@
     tasks         `tasks list`, `counts`, `show`, `retry` and `cancel`
     import_state  `import`, and `import pysyncobj`
     bench         `bench`, from the package raftkv_bench
+    bench_load    `bench load`
     completion    `completion`
     demo          `demo`
 """

@@ -1,4 +1,4 @@
-"""`raftkv bench`: the commands of `raftkv_bench`, with the login and TLS options of all other commands added to `quick`."""
+"""`raftkv bench`: `load`, and the commands of `raftkv_bench` with the usual login and TLS options added to `quick`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import click
 from click.core import ParameterSource
 
 from raftkv_bench import command as benchmarks
+from raftkv_cli.commands.bench_load import load
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.login_options import login_options
 from raftkv_cli.config.server_option import tls_options
@@ -39,4 +40,4 @@ def quick(ctx: click.Context, /, **options: Any) -> None:
 
 
 bench = copy.copy(benchmarks.bench)
-bench.commands = {**bench.commands, "quick": quick}
+bench.commands = {**bench.commands, "quick": quick, "load": load}

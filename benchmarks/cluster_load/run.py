@@ -1,0 +1,220 @@
+"""The steps of a run: connect, write the keys, load them, read them back, and delete them.
+
+Everything that can be checked without writing is checked first. The keys are deleted also after an error or an interrupt.
+"""
+
+from __future__ import annotations
+
+import secrets
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftkv.client.url import Address, Settings
+from raftkv.slots import HOME_SLOT
+from raftkv_bench.cluster_load.clients import Clients
+from raftkv_bench.cluster_load.interrupts import Interrupts
+from raftkv_bench.cluster_load.phases import Command, Keys, Load, Sweep
+from raftkv_bench.cluster_load.plan import Plan, size
+from raftkv_bench.cluster_load.result import LeaderChange, Result, Second, Server, Verdict
+from raftkv_bench.cluster_load.routing import Routing
+from raftkv_bench.cluster_load.timeline import Timeline, percentile_ms
+from raftkv_bench.polling import BenchmarkFailed
+from raftkv_bench.results import SATURATED_CORES
+
+PATIENCE_TIMEOUTS: Final = 2
+"""Before and after the load, a server that serves no request gets this many timeouts to recover."""
+SPARE_FILES: Final = 64
+
+
+class Observer:
+    """Receives the progress of a run. This class ignores it."""
+
+    def on_start(self, servers: list[Server], groups: int, prefix: str) -> None:
+        """The run is about to write its first key."""
+
+    def on_second(self, row: Second) -> None:
+        """A second of the load has passed."""
+
+    def on_leader(self, change: LeaderChange) -> None:
+        """A group has a new leader."""
+
+
+class _Measurement(NamedTuple):
+    timeline: Timeline
+    leader_changes: list[LeaderChange]
+    duration_s: float
+    client_cores: float
+    busy_share: float
+
+
+def run(settings: Settings, plan: Plan, observer: Observer, interrupts: Interrupts) -> Result:
+    """Run `plan` on the cluster of `settings`.
+
+    Raises:
+        BenchmarkFailed: The load could not begin.
+    """
+    with closing(Routing(settings)) as routing:
+        routing.wait_until_ready(lambda: interrupts.count > 0)
+        with closing(Clients(routing, plan.clients)) as clients:
+            return _Run(plan, routing, clients, observer, interrupts).execute()
+
+
+class _Run:
+    def __init__(
+        self, plan: Plan, routing: Routing, clients: Clients, observer: Observer, interrupts: Interrupts
+    ) -> None:
+        self._plan, self._routing, self._clients = plan, routing, clients
+        self._observer, self._interrupts = observer, interrupts
+        self._keys = Keys(plan, routing.settings.db, f"raftkv-bench:{secrets.token_hex(8)}:")
+        self._keys_left = 0
+
+    def execute(self) -> Result:
+        self._prepare()
+        self._observer.on_start(self._servers(), len(set(self._routing.groups)), self._keys.prefix)
+        fill = self._sweep("SET", self._plan.keys, stopped_by=1)
+        check = self._sweep("GET", self._plan.keys if self._plan.check else 0, stopped_by=2)
+        with self._deleting(fill, check):
+            self._clients.run(fill)
+            if fill.remaining:
+                raise BenchmarkFailed(
+                    "interrupted" if self._interrupts.count else f"cannot write the keys: {fill.problem}"
+                )
+            measurement = self._measure()
+            self._clients.run(check)
+        return self._result(measurement, check)
+
+    def _prepare(self) -> None:
+        """Check that the data fits, open the connections, and check that the user may read and delete the keys."""
+        routing, plan = self._routing, self._plan
+        home = routing.targets[HOME_SLOT]
+        nodes = {home} if routing.settings.db and home else routing.in_use
+        for node in nodes:
+            needed_bytes = plan.data_bytes(self._keys.prefix) / len(nodes)
+            if node.view and node.view.free_bytes is not None and needed_bytes > node.view.free_bytes:
+                raise BenchmarkFailed(
+                    f"the keys need {size(needed_bytes)}, but {node.address} has room for "
+                    f"{size(node.view.free_bytes)}; lower --keys or --value-size"
+                )
+        _allow_files(plan.clients * (len(nodes) + 1) + SPARE_FILES)  # a failover opens a second set of connections
+        self._clients.open(nodes)
+        commands: tuple[Command, ...] = ("GET", "DEL")
+        unchecked = Keys(replace(plan, check=False), routing.settings.db, self._keys.prefix)
+        for command in commands:
+            trial = self._sweep(command, 1, stopped_by=1, keys=unchecked)
+            self._clients.run(trial)
+            if trial.remaining:
+                raise BenchmarkFailed(f"{command} failed: {trial.problem or 'interrupted'}")
+
+    def _sweep(self, command: Command, count: int, stopped_by: int, keys: Keys | None = None) -> Sweep:
+        """Return a sweep that ends at the interrupt with the number `stopped_by`."""
+        patience_s = PATIENCE_TIMEOUTS * self._routing.settings.timeout_s
+        return Sweep(
+            command, keys or self._keys, count, self._plan, patience_s, lambda: self._interrupts.count >= stopped_by
+        )
+
+    @contextmanager
+    def _deleting(self, fill: Sweep, check: Sweep) -> Iterator[None]:
+        """Delete the keys of `fill` at the end of the block. Do not wait again for a server that `check` has missed."""
+        try:
+            try:
+                yield
+            finally:
+                delete = self._sweep("DEL", fill.started, stopped_by=3)
+                delete.waits_for_leader = check.waits_for_leader or self._interrupts.count > 1
+                self._clients.run(delete)
+                self._keys_left = delete.remaining
+        except BenchmarkFailed as error:
+            if self._keys_left:
+                raise BenchmarkFailed(f"{error}; the keys {self._keys.prefix}* may remain") from error
+            raise
+
+    def _measure(self) -> _Measurement:
+        timeline = Timeline(self._plan.duration_s, self._observer.on_second)
+        changes: list[LeaderChange] = []
+
+        def on_leader(slots: range, leader: Address) -> None:
+            at_s = round(max(0.0, time.perf_counter() - timeline.began), 3)
+            changes.append(LeaderChange(at_s, str(leader), slots[0], slots[-1]))
+            self._observer.on_leader(changes[-1])
+
+        routing = self._routing
+        load = Load(self._plan, self._keys, timeline, routing.groups, routing.settings.timeout_s, self._interrupts)
+        cpu_s, idle_s = time.process_time(), self._clients.idle_s
+        routing.on_leader = on_leader
+        try:
+            self._clients.run(load)
+        finally:
+            routing.on_leader = None
+        now = time.perf_counter()
+        duration_s = now - timeline.began
+        cores = (time.process_time() - cpu_s) / duration_s
+        timeline.finish(now, self._keys.ledger.lost)
+        return _Measurement(timeline, changes, duration_s, cores, 1 - (self._clients.idle_s - idle_s) / duration_s)
+
+    def _servers(self) -> list[Server]:
+        views = self._routing.views()
+        return [
+            Server(str(address), views[address].product, views[address].version) for address in sorted(views, key=str)
+        ]
+
+    def _result(self, measurement: _Measurement, check: Sweep) -> Result:
+        timeline, ledger = measurement.timeline, self._keys.ledger
+        problem = None
+        if check.remaining:
+            why = "interrupted" if self._interrupts.count > 1 else check.problem
+            problem = f"{check.remaining:,} of {self._plan.keys:,} keys could not be read back ({why})"
+        elif ledger.undecided:
+            problem = "too many writes had no reply to keep track of them"
+        requests = timeline.latencies.total()
+        verdict: Verdict = "lost" if ledger.lost else "unknown" if problem else "ok"
+        if not self._plan.check:
+            verdict = "unchecked"
+        return Result(
+            verdict=verdict,
+            servers=self._servers(),
+            plan=self._plan,
+            prefix=self._keys.prefix,
+            duration_s=round(measurement.duration_s, 3),
+            interrupted=self._interrupts.count > 0,
+            requests=requests,
+            rate=round(requests / measurement.duration_s, 1),
+            p50_ms=percentile_ms(timeline.latencies, 50),
+            p99_ms=percentile_ms(timeline.latencies, 99),
+            max_ms=percentile_ms(timeline.latencies, 100),
+            errors=timeline.errors.total(),
+            errors_by_kind=dict(timeline.errors.most_common()),
+            longest_outage_ms=round(timeline.longest_outage_s * 1000, 1),
+            acknowledged=ledger.acknowledged,
+            checked=min(ledger.checked, ledger.acknowledged),
+            lost=min(ledger.lost, ledger.acknowledged) if verdict in ("ok", "lost") else None,
+            problem=problem,
+            keys_left=self._keys_left,
+            client_cores=round(measurement.client_cores, 2),
+            # On a busy machine, the generator can be saturated without getting a whole core.
+            limited_by_client=max(measurement.client_cores, measurement.busy_share) > SATURATED_CORES,
+            outages=timeline.outages,
+            leader_changes=measurement.leader_changes,
+            seconds=timeline.seconds,
+        )
+
+
+def _allow_files(count: int) -> None:
+    """Raise this process's limit on open files to `count`, if it is lower.
+
+    Raises:
+        BenchmarkFailed: The hard limit is lower.
+    """
+    if sys.platform == "win32":
+        return
+    import resource
+
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY and hard < count:
+        raise BenchmarkFailed(f"the clients need {count:,} open files, but the limit is {hard:,}; lower --clients")
+    if soft != resource.RLIM_INFINITY and soft < count:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (count, hard))

@@ -1,0 +1,148 @@
+"""`raftkv bench load`: its options, its files and its exit code. `raftkv_bench.cluster_load` runs the load."""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+
+from raftkv.admin.servers import CALL_TIMEOUT_S, as_url
+from raftkv.client.url import parse_url
+from raftkv_bench.cluster_load.plan import MAX_KEYS, MAX_VALUE_BYTES, MIN_VALUE_BYTES, Plan
+from raftkv_bench.polling import BenchmarkFailed
+from raftkv_cli.config.file import config_option
+from raftkv_cli.config.login_options import login_options
+from raftkv_cli.config.server_option import ServersType, timeout_option, tls_options
+from raftkv_cli.config.value_types import Seconds, Size, UserPath
+from raftkv_cli.main import LOGIN_HINT
+from raftkv_cli.output import json_option, json_text
+
+EXIT_CODES: Final = {"ok": 0, "lost": 1, "unknown": 3, "unchecked": 0}
+PLOT_SUFFIXES: Final = (".png", ".svg", ".pdf")
+_DEFAULT: Final = Plan()
+_Function = TypeVar("_Function", bound=Callable[..., Any])
+
+
+class _Number(click.FloatRange):
+    """A number in a range, which may be followed by `unit`."""
+
+    name = "number"
+
+    def __init__(self, low: float, high: float, unit: str) -> None:
+        super().__init__(low, high)
+        self._unit = unit
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        plain: Any = str(value).removesuffix(self._unit)
+        number = super().convert(plain, param, ctx)
+        if math.isnan(number):  # NaN passes every range check
+            self.fail(f"{value!r} is not a number", param, ctx)
+        return number
+
+
+def _plan_option(
+    flag: str, field: str, kind: click.ParamType[Any], text: str, metavar: str | None = None
+) -> Callable[[_Function], _Function]:
+    default = getattr(_DEFAULT, field)
+    return click.option(flag, field, type=kind, default=default, show_default=True, metavar=metavar, help=text)
+
+
+@click.command()
+@click.option(
+    "--server",
+    type=ServersType(),
+    required=True,
+    metavar="HOST:PORT,…",
+    help="The address of any node, or a URL. It is never taken from a variable or a settings file.",
+)
+@_plan_option("--clients", "clients", click.IntRange(1, 10_000), "Concurrent clients.", "N")
+@_plan_option("--keys", "keys", click.IntRange(1, MAX_KEYS), "Number of keys.", "N")
+@_plan_option("--value-size", "value_bytes", Size(MIN_VALUE_BYTES, MAX_VALUE_BYTES), "Size of a value, such as 4KiB.")
+@_plan_option("--reads", "reads_percent", _Number(0, 100, "%"), "Share of GET; the rest is SET.", "PERCENT")
+@_plan_option("--pipeline", "pipeline", click.IntRange(1, 10_000), "Requests that a client sends at once.", "N")
+@_plan_option("--duration", "duration_s", Seconds(0.1, 2_592_000), "Length of the load, such as 30s or 5m.")
+@_plan_option(
+    "--rate",
+    "rate",
+    _Number(1, 10_000_000, "/s"),
+    "Send this many requests per second in all, and count latency from when each is due. Default: as many as possible.",
+    "N",
+)
+@_plan_option("--distribution", "distribution", click.Choice(["uniform", "zipfian"]), "How keys are chosen.")
+@click.option(
+    "--check/--no-check",
+    default=True,
+    help="To find lost writes, each SET returns the old value. --no-check sends a plain SET, which is faster.",
+)
+@timeout_option
+@click.option("--csv", "csv_path", type=UserPath(dir_okay=False), help="Write a row for each second to this file.")
+@click.option(
+    "--output",
+    type=UserPath(),
+    help="Write a plot to this .png, .svg or .pdf file. Any other name is a directory for load.png, load.csv and "
+    "load.json. Needs matplotlib.",
+)
+@json_option
+@login_options
+@tls_options
+@config_option
+def load(
+    server: str, timeout: float | None, csv_path: Path | None, output: Path | None, as_json: bool, **options: Any
+) -> None:
+    """Load a running cluster or Redis, and check that it loses no write.
+
+    It sends SET and GET to keys under a new prefix, and deletes them at the end. The load continues while nodes fail.
+    Ctrl-C ends it early. The exit code is 1 if an acknowledged write was lost or the load could not begin, and 3 if the
+    keys could not be read back.
+
+    \b
+    Example:
+      raftkv bench load --server 127.0.0.1:7001 --duration 30s --output load.png
+    """
+    from raftkv_bench.cluster_load import interrupts, plot, run, text
+
+    plan = Plan(**options)
+    settings = parse_url(as_url(server), timeout_s=timeout or (None if "timeout=" in server else CALL_TIMEOUT_S))
+    plot_path, directory = _plot_path(output)
+    csv_paths = {path.absolute() for path in (csv_path, directory and directory / "load.csv") if path}
+    with ExitStack() as stack:
+        files = [stack.enter_context(path.open("w", encoding="utf-8", newline="")) for path in csv_paths]
+        printer = text.Printer(plan, lambda line: click.echo(line, err=as_json), files)
+        try:
+            result = run.run(settings, plan, printer, stack.enter_context(interrupts.counting_signals()))
+        except BenchmarkFailed as error:
+            raise click.ClickException(f"{error}; {LOGIN_HINT}" if "NOAUTH" in str(error) else str(error)) from error
+    click.echo(f"\n{text.summary(result)}", err=as_json)
+    if as_json:
+        click.echo(json_text(result))
+    if directory is not None:
+        (directory / "load.json").write_text(json_text(result) + "\n", encoding="utf-8")
+    if plot_path is not None:
+        plot.draw(result, plot_path)
+        click.echo(f"plot     {plot_path}", err=as_json)
+    sys.exit(EXIT_CODES[result.verdict])
+
+
+def _plot_path(output: Path | None) -> tuple[Path | None, Path | None]:
+    """Return the plot's file, and the directory for all results if --output names one. Fail now if it is unusable."""
+    if output is None:
+        return None, None
+    if find_spec("matplotlib") is None:
+        raise click.UsageError("--output needs matplotlib; run pip install matplotlib")
+    is_file = output.suffix.lower() in PLOT_SUFFIXES and not output.is_dir()
+    path = output if is_file else output / "load.png"
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        existed = path.exists()
+        path.open("ab").close()
+        if not existed:
+            path.unlink()
+    except OSError as error:
+        raise click.BadParameter(f"cannot write {path}: {error.strerror}", param_hint="--output") from error
+    return path, None if is_file else output

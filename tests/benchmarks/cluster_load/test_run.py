@@ -1,0 +1,193 @@
+"""Tests of whole runs against real servers. A test injects its fault from the observer, and then ends the load."""
+
+import csv
+import json
+import shutil
+from contextlib import closing
+
+import pytest
+from click.testing import CliRunner
+
+from raftkv.client.url import parse_url
+from raftkv_bench.cluster_load import text
+from raftkv_bench.cluster_load.interrupts import Interrupts
+from raftkv_bench.cluster_load.plan import Plan
+from raftkv_bench.cluster_load.run import Observer, run
+from raftkv_bench.polling import BenchmarkFailed
+from raftkv_bench.resp import ask, call
+from raftkv_cli.commands import bench_load
+from raftkv_cli.main import main
+from tests.client.conftest import Redis
+from tests.e2e.cluster import Cluster
+from tests.waiting import DEADLINE_SECONDS, wait_until
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def redis(tmp_path):
+    if (program := shutil.which("redis-server")) is None:
+        pytest.skip("redis-server is not installed")
+    (server := Redis(program, tmp_path)).start()
+    yield server
+    server.stop()
+
+
+class Steps(Observer):
+    """Runs one step after each second with successful requests, and interrupts the load after the last."""
+
+    def __init__(self, *steps):
+        self.steps, self.interrupts = list(steps), Interrupts()
+
+    def on_second(self, row):
+        if self.steps and row.rate:
+            self.steps.pop(0)()
+            self.interrupts.count = int(not self.steps)
+
+
+def run_steps(url, *steps, timeout_s=DEADLINE_SECONDS, **options):
+    observer = Steps(*steps)
+    plan = Plan(**{"clients": 4, "keys": 20, "duration_s": DEADLINE_SECONDS} | options)
+    return run(parse_url(url, timeout_s=timeout_s), plan, observer, observer.interrupts)
+
+
+def nothing():
+    pass
+
+
+def restart(redis):
+    redis.stop()
+    redis.start()
+
+
+def command(*arguments):
+    return CliRunner().invoke(main, ["bench", "load", *map(str, arguments)])
+
+
+def test_a_redis_that_restarts_from_an_older_dump_is_caught(redis):
+    """The load goes on and overwrites every key, so the final values alone would look correct."""
+    result = run_steps(redis.url, lambda: call(redis.port, b"SAVE"), lambda: restart(redis), nothing, nothing)
+    assert (result.verdict, bench_load.EXIT_CODES[result.verdict]) == ("lost", 1)
+    assert 20 < result.lost < result.acknowledged
+    assert result.errors
+    assert call(redis.port, b"DBSIZE") == 0
+
+
+def test_one_deleted_key_is_caught(redis):
+    result = run_steps(redis.url, lambda: call(redis.port, b"DEL", call(redis.port, b"RANDOMKEY")), nothing)
+    assert result.verdict == "lost"
+
+
+def test_a_server_that_cannot_be_read_at_the_end_is_not_called_correct(redis):
+    result = run_steps(redis.url, redis.stop, timeout_s=1.0)
+    assert (result.verdict, result.lost, result.keys_left) == ("unknown", None, 20)
+    assert max(map(len, text.summary(result).splitlines())) < 80
+
+
+def test_the_load_moves_to_a_promoted_replica(redis, tmp_path):
+    (tmp_path / "replica").mkdir()
+    (replica := Redis(shutil.which("redis-server"), tmp_path / "replica")).start()
+    try:
+        call(redis.port, b"CONFIG", b"SET", b"repl-diskless-sync-delay", b"0")
+        call(replica.port, b"REPLICAOF", b"127.0.0.1", b"%d" % redis.port)
+        wait_until("the replica", lambda: call(redis.port, b"ROLE")[2])
+
+        def fail_over():
+            redis.stop()
+            call(replica.port, b"REPLICAOF", b"NO", b"ONE")
+
+        result = run_steps(redis.url, nothing, fail_over, nothing, nothing)
+        assert [change.leader for change in result.leader_changes] == [f"127.0.0.1:{replica.port}"]
+        assert (result.problem, call(replica.port, b"DBSIZE")) == (None, 0)
+    finally:
+        replica.stop()
+
+
+def test_a_killed_leader_loses_nothing(tmp_path):
+    """The run is given only the node that is killed, and its pipelines overlap on a few keys."""
+    with Cluster(tmp_path) as cluster:
+        leader = cluster.wait_for_leader()
+        url = f"raftkv://{cluster.address(leader)}"
+        result = run_steps(url, lambda: cluster.kill(leader), nothing, nothing, keys=3, pipeline=4, reads_percent=10)
+        assert (result.verdict, result.lost, result.keys_left) == ("ok", 0, 0)
+        assert [server.product for server in result.servers] == ["raftkv"] * 3
+        successor = cluster.wait_for_leader(but_not=leader)
+        assert cluster.address(successor) in [change.leader for change in result.leader_changes]
+        assert result.checked > 0
+        assert result.longest_outage_ms > 0
+        with closing(cluster.connect(successor)) as connection:
+            assert connection.call("KEYS", "raftkv-bench:*") == []
+
+
+def test_the_command_writes_its_files_and_touches_no_other_key(redis, tmp_path):
+    call(redis.port, b"SET", b"raftkv-bench:mine", b"1")
+    done = command(
+        "--server", redis.url, "--duration", "500ms", "--rate", 200, "--keys", 50, "--value-size", "1KiB", "--json",
+        "--csv", tmp_path / "rows.csv", "--output", tmp_path / "out",
+    )  # fmt: skip
+    result = json.loads(done.stdout)
+    assert (done.exit_code, result["requests"], result["errors"], result["lost"]) == (0, 100, 0, 0)
+    assert result["checked"] == result["acknowledged"] > 50
+    assert result["servers"][0]["product"] == "Redis"
+    assert result["prefix"] in done.stderr.partition("requests/s    p50")[0]
+    with (tmp_path / "rows.csv").open() as rows:
+        assert [float(row["rate"]) for row in csv.DictReader(rows)] == [row["rate"] for row in result["seconds"]]
+    assert {path.name for path in (tmp_path / "out").iterdir()} == {"load.png", "load.csv", "load.json"}
+    assert call(redis.port, b"KEYS", b"*") == [b"raftkv-bench:mine"]
+
+
+def test_an_unchecked_run_does_not_claim_that_nothing_was_lost(redis):
+    done = command("--server", redis.url, "--duration", 0.1, "--keys", 5, "--no-check", "--json")
+    result = json.loads(done.stdout)
+    assert (done.exit_code, result["verdict"], result["checked"], result["lost"]) == (0, "unchecked", 0, None)
+
+
+def test_the_keys_are_deleted_if_the_output_fails(redis):
+    def fail():
+        raise BrokenPipeError
+
+    with pytest.raises(BrokenPipeError):
+        run_steps(redis.url, fail)
+    assert call(redis.port, b"DBSIZE") == 0
+
+
+def test_a_user_needs_only_the_three_commands(redis):
+    call(redis.port, b"ACL", b"SETUSER", b"app", b"on", b">secret", b"~raftkv-bench:*", b"+get", b"+set", b"+del")
+    arguments = ("--server", redis.url, "--duration", 0.1, "--keys", 5, "--user", "app", "--password")
+    assert [command(*arguments, password).exit_code for password in ("secret", "wrong")] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        (b"ACL", b"SETUSER", b"default", b"-del"),
+        (b"CONFIG", b"SET", b"maxmemory", b"4mb"),
+        (b"CONFIG", b"SET", b"maxclients", b"3"),
+    ],
+)
+def test_a_load_that_the_server_cannot_take_writes_nothing(redis, setting):
+    def statistics():
+        reply = ask(redis.port, b"INFO", b"commandstats") or b""
+        return reply if reply.startswith(b"#") else None
+
+    call(redis.port, *setting)
+    with pytest.raises(BenchmarkFailed):
+        run_steps(redis.url, nothing, value_bytes=1 << 20)
+    assert b"cmdstat_set:" not in wait_until("a free connection", statistics)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--clients 0", "--reads 101", "--reads nan", "--value-size 7", "--value-size 32MB", "--duration 0", "--rate 0",
+        "--duration soon", "--clients 1000 --pipeline 1000", "--keys 0", "--distribution normal",
+    ],
+)  # fmt: skip
+def test_an_impossible_option_is_refused_before_any_connection(redis, options):
+    assert command("--server", redis.url, *options.split()).exit_code == 2
+    assert b"total_connections_received:1\r" in call(redis.port, b"INFO", b"stats")
+
+
+def test_no_variable_selects_the_server(redis, monkeypatch):
+    monkeypatch.setenv("RAFTKV_SERVER", redis.url)
+    assert command().exit_code == 2
