@@ -258,6 +258,10 @@ def against(
     from raftkv_bench.workloads.cpu_cost import CPU_UNIT
 
     other = installed_for(python)
+    try:
+        other.version()
+    except BenchmarkFailed as error:
+        raise click.ClickException(str(error)) from error
     scenarios, _ = _select(suites.against(other, rounds), (), titles)
     run = _measure("against", scenarios, [Raftkv, other], output, data_dir)
     changes = between(run.results, other.name, Raftkv.name)
@@ -390,7 +394,7 @@ def _measure(
                 click.echo(f"{kind}: {line}", err=True)
         with terminal.progress(sum(len(scenario.trials) * scenario.rounds for scenario in scenarios)) as progress:
             results = run(suite, scenarios, systems, parent, progress, LIMIT_S.get(suite, float("inf")))
-            results.warnings = warnings
+            results.warnings = [*warnings, *(results.warnings or ())]
             # Write inside the block: closing the progress bar fails if the terminal is gone.
             return _Run(results, _write(results, directory, targets), targets)
     except BenchmarkFailed as error:

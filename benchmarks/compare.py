@@ -29,7 +29,8 @@ class Change(Struct, frozen=True, omit_defaults=True, rename=JSON_NAMES):
         scenario: The scenario's title. Its JSON name is "chapter", as in release 0.1.0.
         ratio: `after / before`, or None if `before` is 0.
         others: The median of that ratio over the other systems, or None if none has the figure in both runs.
-        verdict: "same" if the change is within the spread of the rounds; "unclear" if the other systems changed too.
+        verdict: "same" if the change is at most `MIN_CHANGE`. A larger one is "unclear" if it is within the spread of
+            the rounds, or if the other systems changed too.
         paired: The ratio within each round, if the two were measured together.
     """
 
@@ -67,20 +68,19 @@ def between(results: Results, before: str, after: str) -> list[Change]:
     pairs = [
         (found[figure.key], figure) for figure in results.figures if figure.system == after and figure.key in found
     ]
-    return [
-        Change(
-            old.scenario,
-            old.label,
-            old.unit,
-            old.median,
-            new.median,
-            _ratio(old, new),
-            None,
-            _verdict(old, new, None),
-            interval(old.values, new.values),
+    changes = []
+    for old, new in pairs:
+        paired, verdict = interval(old.values, new.values), _verdict(old, new, None)
+        if verdict == "same" and paired is not None and not _is_within(paired.ratio, 1, MIN_CHANGE):
+            verdict = "unclear"
+        changes.append(
+            Change(old.scenario, old.label, old.unit, old.median, new.median, _ratio(old, new), None, verdict, paired)
         )
-        for old, new in pairs
-    ]
+    return changes
+
+
+def _is_within(first: float, second: float, change: float) -> bool:
+    return max(first, second) <= min(first, second) * (1 + change)
 
 
 def _ratio(old: Figure, new: Figure) -> float | None:
@@ -94,9 +94,10 @@ def _others_ratio(pairs: list[tuple[Figure, Figure]]) -> float | None:
 
 def _verdict(old: Figure, new: Figure, others: float | None) -> Verdict:
     threshold = MIN_CHANGE if min(len(old.values), len(new.values)) > 1 else MIN_CHANGE_ONE_ROUND
-    margin = 1 + max(threshold, old.spread + new.spread)
-    if old.median <= new.median * margin and new.median <= old.median * margin:
+    if _is_within(old.median, new.median, MIN_CHANGE):
         return "same"
-    if others is not None and not 1 / (1 + MIN_CHANGE) <= others <= 1 + MIN_CHANGE:
+    if _is_within(old.median, new.median, max(threshold, old.spread + new.spread)):
+        return "unclear"
+    if others is not None and not _is_within(others, 1, MIN_CHANGE):
         return "unclear"
     return "better" if (new.median > old.median) == (old.unit in HIGHER_IS_BETTER) else "worse"

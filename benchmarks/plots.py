@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from raftkv_bench.histogram import percentiles_ms
-from raftkv_bench.plot_backend import pyplot, save
+from raftkv_bench.plot_backend import plain_log_axis, pyplot, save
 from raftkv_bench.report import file_name
 from raftkv_bench.results import Curve, Distribution, Figure, Results
 from raftkv_bench.tables import marks
@@ -134,10 +134,10 @@ def _by_parameter(axes: Any, figures: Sequence[Figure]) -> None:
     axes.set_xlabel(figures[0].at_unit)
     axes.set_ylabel({"/s": "per second"}.get(figures[0].unit, figures[0].unit))
     if figures[0].unit == "ms":
-        axes.set_yscale("log")
+        plain_log_axis(axes)
     else:
         axes.set_ylim(bottom=0)
-    axes.yaxis.set_major_formatter("{x:,.10g}")
+        axes.yaxis.set_major_formatter("{x:,.10g}")
 
 
 def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
@@ -146,8 +146,7 @@ def _percentiles(axes: Any, distributions: Sequence[Distribution]) -> None:
         x = [1 / (1 - percentile / 100) for percentile in PERCENTILES]
         axes.plot(x, percentiles_ms(one.histograms, PERCENTILES), **_style(axes, one.system))
     axes.set_xscale("log")
-    axes.set_yscale("log")
-    axes.yaxis.set_major_formatter("{x:g}")
+    plain_log_axis(axes)
     axes.set_xticks(
         [1 / (1 - percentile / 100) for percentile in MARKED], [f"{percentile:g} %" for percentile in MARKED]
     )
@@ -161,4 +160,5 @@ def _over_time(axes: Any, curves: Sequence[Curve]) -> None:
         axes.plot(one.x, one.y, linewidth=1.2, markevery=max(1, len(one.x) // 10), **_style(axes, one.system))
     axes.set_xlabel(curves[0].x_unit)
     axes.set_ylabel(curves[0].unit)
+    axes.yaxis.set_major_formatter("{x:,.10g}")
     axes.set_ylim(bottom=0)

@@ -15,6 +15,7 @@ from itertools import product
 from pathlib import Path
 from typing import Protocol, TypeVar
 
+from raftkv_bench.disk_space import shortage
 from raftkv_bench.machine import describe, fsync_ms
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.results import Recorder, Results, SystemFacts
@@ -84,7 +85,7 @@ def run(
 ) -> Results:
     """Run `scenarios` and return the results.
 
-    A failed trial is recorded with the location of its logs, and the run continues. Ctrl-C or a full disk is recorded
+    A failed trial is recorded with the location of any logs, and the run continues. Ctrl-C or a full disk is recorded
     and ends the run; the results then hold everything measured so far.
 
     Args:
@@ -121,7 +122,7 @@ def run(
                     _run_trial(measure, recorder, parent, results, f"{scenario.title}, {name}")
     except KeyboardInterrupt:
         results.failed.append("interrupted")
-    except BenchmarkFailed as error:  # raised by the fsync probe, not by a trial: the disk is unusable
+    except BenchmarkFailed as error:  # the disk is full or unusable
         results.failed.append(str(error))
     results.seconds = time.monotonic() - began
     return results
@@ -139,6 +140,13 @@ def _run_trial(measure: Measure, recorder: Recorder, parent: Path, results: Resu
         raise
     except Exception as error:  # no error in one trial may discard the results of the others
         why = str(error) if isinstance(error, BenchmarkFailed | OSError) else repr(error)
-        results.failed.append(f"{what}: {' '.join(why.split())}; the logs are in {directory}")
-        return
+        failure = f"{what}: {' '.join(why.split())}"
+        if not any(path.is_file() for path in directory.rglob("*")):
+            results.failed.append(failure)
+        elif (advice := shortage(parent)) is not None:
+            shutil.rmtree(directory)
+            raise BenchmarkFailed(f"{failure}; {advice}") from error
+        else:
+            results.failed.append(f"{failure}; the logs are in {directory}")
+            return
     shutil.rmtree(directory)

@@ -11,7 +11,8 @@ from raftkv_bench.tables import REFERENCE, marks, number
 TOLERANCE = 1.1
 """Two figures are level if neither is more than this multiple of the other."""
 RULE = (
-    f"Two figures count as level if they differ by at most {TOLERANCE - 1:.0%}, or if their rounds overlap. "
+    f"Two figures count as level if they differ by at most {TOLERANCE - 1:.0%}. "
+    "A larger difference is unclear if their rounds overlap. "
     "Each line quotes the largest difference in its scenario."
 )
 _SPEED_UNITS = {*HIGHER_IS_BETTER, "s", "ms", "us"}
@@ -21,6 +22,7 @@ _TEST_SERVERS = {"null", "baseline"}
 """Servers that show the limits of the load generator and of Python. They are no alternative to raftkv."""
 _GENERATOR_FIGURE = "send lag"
 _VERDICTS = ("is slower", "uses more resources", "is faster", "uses fewer resources")
+_LEVEL, _UNCLEAR = "is level", "unclear"
 
 
 class Paragraph(NamedTuple):
@@ -43,11 +45,13 @@ class _Pair(NamedTuple):
         return high / low if low > 0 else float("inf")
 
     @property
-    def verdict(self) -> str | None:
-        """One of `_VERDICTS`, or None if the figures are level."""
+    def verdict(self) -> str:
+        """One of `_VERDICTS`, `_LEVEL` or `_UNCLEAR`."""
         ours, theirs = self.ours.values, self.theirs.values
-        if self.factor <= TOLERANCE or (min(ours) <= max(theirs) and min(theirs) <= max(ours)):
-            return None
+        if self.factor <= TOLERANCE or self.ours.median == self.theirs.median:
+            return _LEVEL
+        if min(ours) <= max(theirs) and min(theirs) <= max(ours):
+            return _UNCLEAR
         is_better = (self.ours.median > self.theirs.median) == (self.ours.unit in HIGHER_IS_BETTER)
         if self.ours.unit in _RESOURCE_UNITS:
             return "uses fewer resources" if is_better else "uses more resources"
@@ -90,25 +94,29 @@ def _own_rates(ours: Sequence[Figure], settings: str | None) -> list[Paragraph]:
 def _comparison(system: str, settings: str | None, pairs: Sequence[_Pair]) -> Paragraph:
     """Count the verdicts, and list them by scenario, the unfavourable ones first."""
     counts, details = [], []
-    for verdict in _VERDICTS:
+    for verdict in (*_VERDICTS, _UNCLEAR):
         matching = [pair for pair in pairs if pair.verdict == verdict]
-        if matching:
+        if matching and verdict != _UNCLEAR:
             counts.append(f"{verdict} in {len(matching)}")
         for scenario in dict.fromkeys(pair.ours.scenario for pair in matching):
             own = [pair for pair in matching if pair.ours.scenario == scenario]
             total = sum(pair.ours.scenario == scenario for pair in pairs)
             ours, theirs = max(own, key=lambda pair: pair.factor)
+            subject = "The result is" if verdict == _UNCLEAR else REFERENCE
             details.append(
-                f"{REFERENCE} {verdict} in “{scenario}” ({len(own)} of {_figures(total)}): "
+                f"{subject} {verdict} in “{scenario}” ({len(own)} of {_figures(total)}): "
                 f"{_amount(ours)} against {_amount(theirs)} for {ours.label}."
             )
-    if level := sum(pair.verdict is None for pair in pairs):
-        counts.append(f"is level in {level}")
+    if level := sum(pair.verdict == _LEVEL for pair in pairs):
+        counts.append(f"{_LEVEL} in {level}")
+    unclear = sum(pair.verdict == _UNCLEAR for pair in pairs)
+    against = f"Against {_described(system, settings)}"
+    if not counts:
+        return Paragraph(f"{against}, the result is unclear in {unclear} of {_figures(len(pairs))}.", details)
     *first, last = counts
     listed = f"{', '.join(first)} and {last}" if first else last
-    return Paragraph(
-        f"Against {_described(system, settings)}, {REFERENCE} {listed} of {_figures(len(pairs))}.", details
-    )
+    rest = f" The result is unclear in {unclear}." if unclear else ""
+    return Paragraph(f"{against}, {REFERENCE} {listed} of {_figures(len(pairs))}.{rest}", details)
 
 
 def _described(system: str, settings: str | None) -> str:

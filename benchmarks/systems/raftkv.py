@@ -18,6 +18,7 @@ from typing import ClassVar
 
 import raftkv
 from raftkv.errors import RaftkvError
+from raftkv_bench import disk_space
 from raftkv_bench.interpreter import named, optimizations
 from raftkv_bench.loads.closed_loop import Load, Measured
 from raftkv_bench.loads.redis_benchmark import redis_benchmark
@@ -85,6 +86,14 @@ class Raftkv(ReplicatedServers):
             return None
 
         return self.wait_for("a leader that accepts writes", probe)
+
+    def is_out_of_space(self) -> bool:
+        """Return whether the disk is full, or a node refuses writes to keep its reserve."""
+        if disk_space.free_bytes(self.nodes[0].directory.parent) >= disk_space.LOW_BYTES:
+            return False
+        rows = [(self.status(node) or {}).get("nodes") for node in self.nodes]
+        refuses = any(row.get("disk_full") for listed in rows if isinstance(listed, list) for row in listed)
+        return refuses or super().is_out_of_space()
 
     def wait_until_caught_up(self, node: Node) -> None:
         """Wait until `node` is serving and has applied everything that the others had at the time of the call."""
@@ -217,7 +226,11 @@ def installed_for(interpreter: str) -> type[Raftkv]:
         @classmethod
         def version(cls) -> str:
             """Return that interpreter's raftkv version and a description of the interpreter."""
-            version, _, about = first_line(interpreter, "-PE", "-c", VERSION_SCRIPT).partition(" ")
+            try:
+                version, _, about = first_line(interpreter, "-PE", "-c", VERSION_SCRIPT).partition(" ")
+            except BenchmarkFailed as error:
+                cause = str(error).removeprefix(f"{interpreter} printed nothing: ")
+                raise BenchmarkFailed(f"{interpreter} is not a Python with raftkv installed ({cause})") from error
             python_version, _, arguments = about.partition(" ")
             return f"{version} on {named(python_version, optimizations(arguments))}"
 

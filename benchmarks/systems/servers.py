@@ -23,6 +23,7 @@ from types import TracebackType
 from typing import ClassVar, NamedTuple, Self, TypeVar
 
 from raftkv.net.loopback import HOST, Ports
+from raftkv_bench import disk_space
 from raftkv_bench.loads.builtin import resp_load
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.loads.redis_benchmark import redis_benchmark
@@ -150,16 +151,24 @@ class Servers(ABC):
         """Call `probe` until it returns a true value, and return that value.
 
         Raises:
-            BenchmarkFailed: The wait timed out, or a server exited unexpectedly.
+            BenchmarkFailed: The wait timed out, a server exited unexpectedly, or the disk is full.
         """
+        began = time.monotonic()
 
         def checked_probe() -> Results | None:
             for name, process in self._processes.items():
                 if process.poll() is not None:
                     raise BenchmarkFailed(f"{name} exited unexpectedly with code {process.returncode}")
-            return probe()
+            found = probe()
+            if not found and time.monotonic() - began > disk_space.PATIENCE_S and self.is_out_of_space():
+                raise BenchmarkFailed(f"gave up waiting for {what}")
+            return found
 
         return wait_for(what, checked_probe)
+
+    def is_out_of_space(self) -> bool:
+        """Return whether the servers' disk is too full for them to work."""
+        return disk_space.free_bytes(self.nodes[0].directory.parent) < disk_space.FULL_BYTES
 
     def closed_loop(self, load: Load) -> Measured:
         """Run `load` against the leader with redis-benchmark, or else the built-in generator. This needs RESP.
@@ -350,9 +359,15 @@ def first_line(*command: str) -> str:
     """Run a program and return the first line of its output.
 
     Raises:
-        BenchmarkFailed: The program printed nothing.
+        BenchmarkFailed: The program cannot be run, or printed nothing. The message has one line.
     """
-    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, errors="replace", timeout=WAIT_SECONDS, check=False
+        )
+    except OSError as error:
+        raise BenchmarkFailed(f"cannot run {command[0]}: {error.strerror}") from error
     if not done.stdout.strip():
-        raise BenchmarkFailed(f"{' '.join(command)} printed nothing: {done.stderr.strip()}")
+        lines = done.stderr.strip().splitlines() or [f"exit code {done.returncode}"]
+        raise BenchmarkFailed(f"{command[0]} printed nothing: {lines[-1 if 'Traceback' in done.stderr else 0]}")
     return done.stdout.strip().splitlines()[0]

@@ -42,14 +42,15 @@ def test_results_are_read_as_they_were_written(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("rates", "verdict"),
     [
-        ((118.0, 126.0), "same"),
+        ((118.0, 126.0), "unclear"),
         ((105.0, 106.0), "same"),
         ((220.0, 221.0), "better"),
         ((50.0, 51.0), "worse"),
-        ((190.0,), "same"),
+        ((190.0,), "unclear"),
+        ((20.0, 217.0, 400.0), "unclear"),
     ],
 )
-def test_a_change_within_the_spread_is_ignored(rates: tuple[float, ...], verdict: str) -> None:
+def test_a_change_within_the_spread_is_unclear(rates: tuple[float, ...], verdict: str) -> None:
     """A change must exceed both the spread and 10%, or a factor of 2 with a single round. Higher rates are better."""
     assert compare(results(100.0, 110.0, 120.0), results(*rates))[0].verdict == verdict
 

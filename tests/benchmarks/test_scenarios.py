@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raftkv_bench import command, suites
+from raftkv_bench import command, disk_space, suites
 from raftkv_bench.machine import concurrent_fsyncs
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
 from raftkv_bench.resp import ask
@@ -67,6 +67,29 @@ def test_a_failed_trial_keeps_its_logs_and_the_run_continues(tmp_path: Path) -> 
     assert [(directory / "n1.log").exists() for directory in kept] == [True, True]
     assert results.skipped == ["B: no tool"]
     assert counted(results)["C"] == 2
+
+
+def test_a_failed_trial_without_logs_names_and_leaves_no_directory(tmp_path: Path) -> None:
+    def refuse(directory: Path, recorder: Recorder) -> None:
+        raise BenchmarkFailed("refused")
+
+    results = run("test", [Scenario("one", {"A": refuse})], [], tmp_path, RecordingProgress())
+    assert (results.failed, list(tmp_path.iterdir())) == (["one, A: refused"], [])
+
+
+@pytest.mark.long
+def test_a_full_disk_ends_the_run_and_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The nodes never find a leader. The run does not wait for its timeout, and removes their data."""
+    monkeypatch.setattr(disk_space, "free_bytes", lambda directory: 7 << 20)
+    monkeypatch.setattr(disk_space, "PATIENCE_S", 0)
+    monkeypatch.setattr(Raftkv, "status", lambda servers, node: None)
+    trials = {**on(lambda servers, recorder: None, Raftkv), "B": fake_trial()}
+    results = run("test", [Scenario("one", trials)], [], tmp_path, RecordingProgress())
+    [failure] = results.failed
+    assert "7 MiB" in failure
+    assert "--data-dir" in failure
+    assert "timed out" not in failure
+    assert (results.figures, list(tmp_path.iterdir())) == ([], [])
 
 
 def test_an_unexpected_error_fails_only_its_trial(tmp_path: Path) -> None:

@@ -45,14 +45,21 @@ def test_the_summary_names_losses_before_wins_with_their_figures_and_marks() -> 
         ("/s", [0], [1], "is slower"),
         ("ms", [0], [0], "is level"),
         ("/s", [105], [100], "is level"),
-        ("/s", [90, 200, 210], [100], "is level"),
     ],
 )
 def test_a_verdict_follows_the_unit_and_ignores_noise(
     unit: str, ours: list[float], theirs: list[float], verdict: str
 ) -> None:
-    """Small differences and overlapping rounds are level."""
+    """Small differences are level."""
     assert summary(pair(unit, ours, theirs))[-2].text == f"Against etcd, raftkv {verdict} in 1 of 1 figure."
+
+
+def test_a_large_difference_with_overlapping_rounds_is_unclear() -> None:
+    run = pair("/s", [8_000, 8_205, 22_000], [21_097])
+    assert summary(run)[-2].text == "Against etcd, the result is unclear in 1 of 1 figure."
+    assert summary(run)[-2].details == ["The result is unclear in “S” (1 of 1 figure): 8,205/s against 21,097/s for x."]
+    run.figures += pair("ms", [1], [1]).figures
+    assert summary(run)[-2].text == "Against etcd, raftkv is level in 1 of 2 figures. The result is unclear in 1."
 
 
 def test_a_scenario_is_quoted_by_its_largest_difference() -> None:
