@@ -207,3 +207,14 @@ def test_a_wiped_founder_does_not_wait_for_a_reader_that_never_got_any_data(site
     eventually(lambda: "n1" in status(reader).report.connected_peers)
     wipe(site, one)
     assert serves(site.node(listens=True, timeout=20).start())
+
+
+def test_a_node_that_joins_a_cluster_without_a_leader_names_its_contact(site):
+    site.node("n1", cluster={name: site.peers[name] for name in ("n1", "n2")}).start(serving=False)
+    with capture_logs() as logged:
+        site.node("n3", join=site.peers["n1"]).start(serving=False)
+
+        def reasons():
+            return [one["reason"] for one in logged if (one["event"], one.get("node")) == ("waiting_for_members", "n3")]
+
+        eventually(lambda: any(f"through n1 at {site.peers['n1']}" in reason for reason in reasons()))
