@@ -53,6 +53,7 @@ def test_the_leadership_is_handed_over(make: MakeObject) -> None:
     objects = [make(own=place, others=places, **conf) for place in places]
     leader = leader_of(objects)
     [other] = [one for one in objects if one is not leader]
+    wait_until("a tick has seen it lead", lambda: any(new == 2 for _, new in changes), SECONDS)
     assert outcome(other.transferLeadership) == FAIL_REASON.NOT_LEADER
     assert outcome(leader.transferLeadership, other.selfNode) == FAIL_REASON.SUCCESS
     wait_until("the other leads", other._isLeader, SECONDS)
