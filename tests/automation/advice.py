@@ -9,9 +9,12 @@ JOIN = r"restart (\S+) with (?:--)?join[ =]\W?([\d.]+:\d+)"
 NO_CONTACT = r"^cluster_not_found|^node_cannot_run.*initial.cluster.state"
 OWN_SETTINGS = r"[Tt]o keep its data, start"
 CHOOSE = r"Choose the cluster to keep|or move that directory away"
-RECOVER = r"raftkv recover"
+RECOVER = r"raftkv recover|--trust-copy |trust_copy=|trustCopy="
+"""The manual offers `raftkv recover` wherever a copy waits for a voter that is lost."""
 
-EMPTY_THIS = r"To rejoin, |To bring it back, |move this node's data directory away|empty it to join|to join the cluster of \S+, empty"
+_REJOIN = r"^(?!.*refused by the other side).*To rejoin, "
+"""A member that has dialed the node quotes this too."""
+EMPTY_THIS = rf"{_REJOIN}|To bring it back, |move this node's data directory away|empty it to join|to join the cluster of \S+, empty"
 EMPTY_JOINER = r"node (\S+) belongs to cluster \w+; node (\S+) to .*? empty the directory of the one that is to join"
 
 TWO_CLUSTERS = (

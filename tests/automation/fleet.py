@@ -1,7 +1,8 @@
 """What the operator knows of its cluster: who is a member, and who holds which writes.
 
 The operator writes only to the cluster that it founded first, and never destroys the last copy of a write by its own
-choice. So every write can be recovered, whatever else has happened.
+choice, unless it takes the whole cluster back to a backup or a copy. So every write can be recovered, whatever else has
+happened.
 """
 
 import signal
@@ -35,6 +36,10 @@ class Fleet:
         self.keys, self.written_index = set(), 0
         self.departed = set()
         """The ephemeral nodes that joined, and closed while the cluster was healthy. No majority may need them."""
+        self.saved = {}
+        """The backups and the copies of directories, by name."""
+        self.rivals = {}
+        """The nodes that rule 7 applies to at present, by host."""
         self.violations = {}
         """The first violation of each rule."""
         self._numbers = count(1)
@@ -45,6 +50,7 @@ class Fleet:
     def close(self):
         for host in self:
             host.stop(signal.SIGKILL)
+            host.machine.close()
         EphemeralDisk().destroy()  # which also deletes what killed nodes have left
 
     def named(self, name):
@@ -64,16 +70,29 @@ class Fleet:
         assert self.wait(lambda: host.leader and host.status.report.founding_id, DEADLINE_SECONDS), host.warnings
         self.identity = host.status.report.cluster_id, host.status.report.founding_id
 
+    def go_back(self, host, keys):
+        """Adopt the cluster that `host` has started from a backup or a copy, which must have the writes `keys`."""
+        self.adopt(host)
+        self.keys, self.written_index = set(keys), 0
+        self.observe()
+        self.written_index = host.copy.committed
+
+    def new_key(self):
+        return f"k{next(self._numbers)}"
+
     def observe(self):
         """Read each node's status and log, and check the rules that hold at all times."""
         for host in self:
             host.status = host.process and host.read_status()
-            if host.status and (report := host.status.report):
+            if host.status and (report := host.status.report) and not host.copy.is_apart:
+                host.known_members = frozenset(node.name for node in host.status.nodes)
+                host.copy.is_old &= not host.leader or host.name in host.status.restored
                 host.copy.ours |= (report.cluster_id, report.founding_id) == self.identity
                 if own := row_of(host.status, host.name):
                     host.copy.committed = max(host.copy.committed, own.committed or 0)
         if answering := self.answering():
             self._adopt_view(self.leader() or max(answering, key=lambda host: host.status.configuration))
+        self.rivals = {host: rival for host, rival in self.rivals.items() if not rival.is_over()}
         for host in self:
             has_exited = host.process is not None and host.process.poll() is not None
             for text in host.read_log():
@@ -83,12 +102,15 @@ class Fleet:
                 rules.check_exit(self, host)
                 host.ended()
         rules.check_removed(self)
+        for rival in self.rivals.values():
+            rival.check_writes(self)
 
     def _adopt_view(self, source):
         if self.view is None or source.leader == source.name or source.status.configuration >= self.view.configuration:
             self.view = source.status
             for host in self.answering():
-                host.copy.admitted |= bool((row := self.member(host.name)) and row.is_trusted)
+                row = self.member(host.name)
+                host.copy.admitted |= bool(row and row.is_trusted and not host.copy.is_old)
 
     def wait(self, probe, timeout_s=None, interval_s=POLL_SECONDS):
         """Observe until `probe` returns something truthy, and return that. Return None at the deadline."""
@@ -122,12 +144,17 @@ class Fleet:
         return not self.keys or any(holder not in hosts for holder in self.holders())
 
     def has_majority(self, hosts, without=()):
-        """Return whether `hosts` have the data of a majority. During a change, every member may be needed."""
-        names = {host.name for host in hosts if host.copy.admitted}
+        """Return whether `hosts` have the data of a majority.
+
+        During a change, every member may be needed. An old copy votes only if all voters answer.
+        """
+        admitted = [host for host in hosts if host.copy.admitted]
+        names = {host.name for host in admitted}
         if self.view.changing:
             return names >= {node.name for node in self.view.nodes}
         voters = set(self.view.voters).difference(without)
-        return 2 * len(voters & names) > len(voters)
+        counting = names if names >= voters else {host.name for host in admitted if host.copy.counts}
+        return 2 * len(voters & counting) > len(voters)
 
     def serves(self):
         return self.leader() and self.has_majority(self.answering())
@@ -144,7 +171,7 @@ class Fleet:
         """Write a key, and check that the earlier ones are there. Return whether it was acknowledged."""
         durable = [host for host in self.holders() if host.leader and self.member(host.name)]
         server = next((host for host in self.servers() if host.leader), None)
-        key = f"k{next(self._numbers)}"
+        key = self.new_key()
         if not (self.serves() and durable and server and (keys := server.write(key))):
             return False
         if lost := self.keys - keys:

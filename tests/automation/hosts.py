@@ -4,16 +4,17 @@ import http.client
 import json
 import shutil
 import signal
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import msgspec
 
 from raftkv.admin.cluster import Admin
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
-from raftkv_cli.devcluster.processes import HOST, Ports
-from tests.waiting import DEADLINE_SECONDS
+from raftkv_cli.devcluster.processes import Ports
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 ELECTION_TIMEOUT_MS = 500
 
@@ -28,6 +29,8 @@ class Copy:
         admitted: The cluster has accepted it as the member of its name.
         removed: It was removed, and has not been added since.
         may_stop: It may have been removed at some time, and may learn of that even after it is added again.
+        is_old: It was put back from a copy, and has not caught up.
+        is_apart: It was put back from a copy, and what it reports may be of a history of its own.
     """
 
     ours: bool = False
@@ -35,6 +38,12 @@ class Copy:
     admitted: bool = False
     removed: bool = False
     may_stop: bool = False
+    is_old: bool = False
+    is_apart: bool = False
+
+    @property
+    def counts(self):
+        return self.admitted and not self.is_old
 
 
 class Host:
@@ -43,15 +52,19 @@ class Host:
     Such a program may also be "ephemeral", or "portless", which means without a client port.
     """
 
-    def __init__(self, label, traits, shell, installation):
+    def __init__(self, label, traits, shell, installation, machine):
         self.label, self.traits, self.shell, self.installation = label, set(traits), shell, installation
-        ports = Ports.free(1)
-        self.client, self.peer, self.admin = (f"{HOST}:{port}" for (port,) in (ports.client, ports.peer, ports.admin))
+        self.machine, ports = machine, Ports.free(1)
+        self.client, self.peer, self.admin = (
+            f"{machine.address}:{port}" for (port,) in (ports.client, ports.peer, ports.admin)
+        )
         self.name, self.settings, self.copy = label, {}, Copy()
         self.directory, self.log = shell.directory / label, shell.directory / f"{label}.log"
         self.process, self.status, self.has_joined = None, None, False
         self.warnings = []
         """The warnings and errors of the latest process."""
+        self.known_members = frozenset()
+        """The members in the latest status."""
         self._log_offset = 0
 
     @property
@@ -67,13 +80,15 @@ class Host:
         """The leader in the latest status."""
         return self.status and self.status.leader
 
-    def start(self):
+    def start(self, *, restored=False):
         if self.process is None:
             self.read_log()
             self.warnings, self.has_joined = [], "join" in self.settings
-            self.process = self.shell.start(self.label, self.installation, self._command(), self.log)
+            self.machine.set_connected(True)
+            command = self._command({"restored": True} if restored else {})
+            self.process = self.shell.start(self.label, self.installation, command, self.log, self.machine.namespace)
 
-    def _command(self):
+    def _command(self, once):
         settings = {
             "name": self.name,
             "data_dir": str(self.directory) if self.has_disk else None,
@@ -81,7 +96,9 @@ class Host:
             "peer": self.peer,
             "admin": self.admin,
             "election_timeout_ms": ELECTION_TIMEOUT_MS,
+            **({"insecure": True} if self.machine.namespace else {}),
             **self.settings,
+            **once,
         }
         if "embedded" in self.traits:
             return ["embedded", json.dumps(settings)]
@@ -94,6 +111,23 @@ class Host:
             self.process.send_signal(number)
             self.process.wait(DEADLINE_SECONDS)
             self.ended()
+            self.machine.set_connected(number != signal.SIGKILL)  # as after a power failure
+
+    @contextmanager
+    def paused(self):
+        """Keep the process, if there is one, from changing its files."""
+        if self.process is None:
+            yield
+            return
+        self.shell.record(f"kill -STOP ${self.label}")
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            stat = Path(f"/proc/{self.process.pid}/stat")
+            wait_until(f"{self.label} is paused", lambda: stat.read_text().rpartition(") ")[2][0] in "TZ")
+            yield
+        finally:
+            self.shell.record(f"kill -CONT ${self.label}")
+            self.process.send_signal(signal.SIGCONT)
 
     def ended(self):
         self.process, self.status = None, None
@@ -155,7 +189,7 @@ class SyncObjHost(Host):
         self.name = self.peer.replace(":", "-")
         self.directory = self.directory.with_suffix(".raftkv")
 
-    def _command(self):
+    def _command(self, once):
         listed = self.settings.get("cluster") or self.settings["join"]
         arguments = {
             "own": self.peer,
@@ -164,6 +198,7 @@ class SyncObjHost(Host):
             "clientAddress": self.client,
             "journalFile": str(self.directory.with_suffix("")),
             "initialClusterState": self.settings.get("initial_cluster_state", "new"),
+            **once,
         }
         return ["syncobj", json.dumps(arguments)]
 

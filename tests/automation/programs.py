@@ -3,10 +3,12 @@
     programs.py embedded JSON     a `raftkv.Node` with these arguments
     programs.py syncobj JSON      a replicated set; HTTP GET /KEY at `admin` adds a key, and lists them all
     programs.py reader JSON       a read-only node, which prints that set and ends
+    programs.py inside NAME ...   one of these, in the network namespace NAME
 
 A program logs as `raftkv node` does, and exits when its node has stopped.
 """
 
+import ctypes
 import gc
 import json
 import os
@@ -31,6 +33,7 @@ from raftkv_cli.__main__ import main as raftkv_command
 
 LIFETIME_SECONDS = 3600
 CALL_SECONDS = 10
+CLONE_NEWNET = 0x40000000
 
 
 def watch(probe):
@@ -96,9 +99,18 @@ def reader(others):
         keys.destroy_synchronous()
 
 
+def enter(namespace):
+    with open(f"/run/netns/{namespace}", "rb") as file:
+        if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET):
+            raise OSError(ctypes.get_errno(), f"cannot enter the network namespace {namespace}")
+
+
 def main():
     """Run the program that the first argument names. The fork server also runs the two commands this way."""
     name = sys.argv.pop(1)
+    if name == "inside":
+        enter(sys.argv.pop(1))
+        name = sys.argv.pop(1)
     if name in ("raftkv", "syncobj_admin"):
         return raftkv_command() if name == "raftkv" else syncobj_admin.main()
     structlog.configure(

@@ -121,9 +121,14 @@ class _Repair:
         return is_ours and self._join_if_apart(self._fleet.named(found[1]), found[2])
 
     def _join_if_apart(self, host, address):
+        if host and "syncobj" in host.traits and self._joins_ours(host):
+            return False  # it now waits until a member adds it
         is_empty = host and host.status and not host.copy.committed
         is_apart = is_empty and host.status.report.cluster_id != self._fleet.identity[0]
         return is_apart and self._restart(host, join=address)
+
+    def _joins_ours(self, host):
+        return any(one.peer == host.settings.get("join") for one in self._fleet.answering())
 
     def _end_other_cluster(self, host, found):
         strangers = [one for one in self._fleet if self._fleet.is_stranger(one)]

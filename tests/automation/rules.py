@@ -1,4 +1,4 @@
-"""The six rules, and the checks of what nodes do and say. Each rule has a mutant in `tests.mutants.automation`."""
+"""The seven rules, and the checks of what nodes do and say. Each rule has a mutant in `tests.mutants.automation`."""
 
 import re
 
@@ -10,6 +10,7 @@ NAMES_CAUSE = "outage-names-cause"
 STAYS_OUT = "removed-node-stays-out"
 EXIT_CODE = "exit-code-matches-change"
 RECOVERS = "advice-restores-cluster"
+SPARES_MAJORITY = "copy-spares-majority"
 
 
 def check_exit(fleet, host):
@@ -18,6 +19,9 @@ def check_exit(fleet, host):
     is_member = host.copy.admitted and not host.copy.may_stop and fleet.member(host.name)
     if is_member and not re.search(advice.OWN_SETTINGS, reason):
         fleet.violate(KEEPS_RUNNING, f"{host.name} has data, and has stopped: {reason}", host)
+        for rival in fleet.rivals.values():
+            if host in rival.majority:
+                fleet.violate(SPARES_MAJORITY, f"{rival.host.name} has stopped {host.name}: {reason}", rival.host)
 
 
 def check_advice(fleet, host, text):
@@ -54,7 +58,7 @@ def unexplained(fleet, host):
         reports["doctor"] = " ".join(re.findall(r"quorum: (.*?)(?= (?:ok|warning|error) |$)", reports["doctor"]))
     peers = [other for other in fleet if other.status]
     can_vote = [other for other in peers if other.copy.admitted or (other.copy.committed and not other.copy.ours)]
-    in_order = {other.name for other in fleet.answering() if other.copy.admitted and host.copy.admitted}
+    in_order = {other.name for other in fleet.answering() if other.copy.counts and host.copy.counts}
     causes = [word for name, peer in fleet.names.items() if name not in in_order for word in (name, peer)]
     for source, text in reports.items():
         if any(int(number) > len(can_vote) for number in re.findall(r"(\d+) of \d+ voters count", text)):

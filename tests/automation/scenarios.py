@@ -1,7 +1,9 @@
-"""Scripts that have shown a bug. They wait for states, so they reach the same situation on any machine."""
+"""Scripts that have shown a bug, or that a mutant needs. They wait for states, so they reach the same situation on any machine."""
 
 _THREE = "install n1; install n2; install n3"
 _GROWN = f"{_THREE}; found n1; start n2 n3; until voter n2 n3; write"
+_STANDBY = "install n1; install n2; found n1; standby n2; start n2; until standby n2; write"
+_SYNCOBJS = "install n1 syncobj; install n2 syncobj; found n1 n2"
 
 SCENARIOS = {
     "newcomers-list-a-founder": f"{_THREE}; found n1; render n1 n2 n3; start n2 n3; until refused n2 n3; settle; repair",
@@ -20,4 +22,16 @@ SCENARIOS = {
     "found n1 n2 n3; lead n2; member demote n3; member remove n3; repair",
     "replace-is-repeated": f"{_THREE}; found n1 n2 n3; wipe n3; start n3; repair; member replace n3",
     "wiped-node-has-a-rewritten-list": f"{_GROWN}; render n1 n2 n3; wipe n3; start n3; settle; repair",
+    "reader-visits": f"{_SYNCOBJS}; read",
+    # The next three depend on when a dial comes, so they try more than once.
+    "snapshot-is-put-back-beside-ephemeral-voters": "install n1; install n2 embedded ephemeral; "
+    "install n3 embedded ephemeral; found n1; start n2 n3; until voter n2 n3; close n2 n3; write; copy n1 night; "
+    f"start n2 n3; until voter n2 n3; write{'; revert n1 night; repair' * 3}",
+    "wiped-standby-has-no-join": f"{_STANDBY}{'; wipe n2; idle; render n2; start n2; settle; repair' * 2}",
+    "backup-is-restored-on-a-standby": f"{_STANDBY}; backup monday; render n2"
+    f"{'; kill n2; idle; restore n2 monday' * 2}; repair",
+    "copy-of-a-removed-founder-is-put-back": f"{_THREE}; found n1; standby n2; start n2; until standby n2; copy n1 early; "
+    "member promote n2; start n3; until voter n2 n3; member remove n1; write; revert n1 early; repair",
+    "only-voter-goes-back": "install n1; found n1; copy n1 early; backup monday; write; restore n1 monday; write; "
+    "copy n1 late; write; revert n1 late; repair",
 }

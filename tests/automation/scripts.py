@@ -4,7 +4,7 @@ from random import Random
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
 KINDS = ("", "embedded", "embedded portless", "embedded ephemeral", "embedded ephemeral portless")
-MOVES = 8
+MOVES = 10
 
 
 def draw_script(seed, *, syncobj=False, mixed=False):
@@ -18,13 +18,16 @@ class _Script:
     def __init__(self, rng, syncobj, mixed):
         self._rng, self._syncobj, self._mixed = rng, syncobj, mixed
         self._used = list(HOSTS[: rng.choice((1, 1, 2, 3, 3, 3))])
+        self._joiners, self._copies, self._backups = [], [], []
 
     def draw(self):
         rng = self._rng
         steps = [*self._installs(), f"found {' '.join(self._used)}"]
         moves = [self._grow, self._grow, self._restart, self._lose_data, self._rebuild, self._stop, self._render]
         moves += [self._command, self._command, self._visit, *[self._switch] * self._mixed]
+        moves += [self._revert, self._revert, self._revert, self._restore, self._forget_join, self._night]
         for number in range(MOVES):
+            steps += self._save() if rng.random() < (0.3 if number else 0.6) else []
             steps += self._grow() if number == 0 else rng.choice(moves)()
             steps += rng.choices(([], ["write"], ["settle", "write"], ["settle", "repair"]), (3, 1, 3, 2))[0]
         return "; ".join([*steps, "settle", "repair"])
@@ -53,6 +56,7 @@ class _Script:
         if not new:
             return self._starts(self._used)
         self._used += new
+        self._joiners += new
         way = "render" if self._syncobj else rng.choice(("render", "join", "join", "standby"))
         steps = [
             *self._starts(new),
@@ -100,6 +104,54 @@ class _Script:
             else [f"rename {host}", f"{way} {host}", f"start {host}", "settle", *self._stop([host])]
         )
         return visit * self._rng.choice((1, 2, 3))
+
+    def _copy(self, host):
+        self._copies.append((host, f"copy{len(self._copies) + 1}"))
+        return f"copy {' '.join(self._copies[-1])}"
+
+    def _backup(self):
+        self._backups.append(f"backup{len(self._backups) + 1}")
+        return f"backup {self._backups[-1]}"
+
+    def _save(self):
+        """Take a snapshot of a running node, or copy a stopped one, or make a backup."""
+        host, way = self._rng.choice(("n1", *self._used)), self._rng.choice(("running", "running", "stopped", "backup"))
+        if way == "stopped":
+            return [*self._stop([host]), self._copy(host), f"start {host}"]
+        return [self._copy(host) if way == "running" else self._backup()]
+
+    def _revert(self):
+        """A copy is put back, also after the node was removed."""
+        rng = self._rng
+        yield from [] if self._copies else [self._copy(rng.choice(self._used)), *self._grow()]
+        host, name = rng.choice(self._copies)
+        yield from ["repair"] * (rng.random() < 0.6) + [f"member remove {host}"] * (rng.random() < 0.25)
+        yield f"revert {host} {name}"
+
+    def _night(self):
+        """All nodes but the first are stopped while it gets a snapshot, which is put back after they have returned."""
+        others = self._used[1:]
+        yield from ["repair", f"close {' '.join(others)}", self._copy("n1"), *self._starts(others), *self._grow()]
+        yield from ["repair", f"revert n1 {self._copies[-1][1]}"]
+
+    def _away(self, host):
+        """A member is down for a while, perhaps without a vote."""
+        rng = self._rng
+        yield from ["repair"] * (rng.random() < 0.7)
+        yield from [f"member demote {host}"] * (rng.random() < 0.4 and not self._syncobj)
+        yield from [*self._stop([host]), rng.choice(("idle", "idle", "settle"))]
+
+    def _restore(self):
+        """A backup is restored on one machine, whose settings may name no other node."""
+        rng, host = self._rng, self._rng.choice(self._used)
+        yield from [] if self._backups else ["repair", self._backup()]
+        yield from [*self._away(host), *[f"render {host}"] * rng.randrange(2)]
+        yield from [f"restore {host} {rng.choice(self._backups)}", f"start {host}"]
+
+    def _forget_join(self):
+        """A node that once joined loses its data, and its settings list only itself."""
+        host = self._rng.choice(self._joiners)
+        yield from [*self._away(host), f"wipe {host}", f"render {host}", f"start {host}", "settle"]
 
     def _switch(self):
         host = self._rng.choice(self._used)

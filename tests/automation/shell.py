@@ -67,11 +67,17 @@ class Shell:
         self._last_s = time.monotonic()
         self.lines.append(line)
 
-    def start(self, job, installation, words, log):
+    def start(self, job, installation, words, log, namespace=None):
         """Start a program in the background. The script has its process id in the variable `job`."""
-        self.record(f"{installation.line(*words)} 2>> {log} & {job}=$!")
+        inside = f"ip netns exec {namespace} env " if namespace else ""
+        self.record(f"{inside}{installation.line(*words)} 2>> {log} & {job}=$!")
         log.touch()
-        return Child(installation.server, words + [STOP_WITH_PARENT] * (words[0] == "raftkv"), log)
+        words = words + [STOP_WITH_PARENT] * (words[0] == "raftkv")
+        return Child(installation.server, ["inside", namespace, *words] if namespace else words, log)
+
+    def copy_tree(self, source, target):
+        self.record(f"cp -a {source} {target}")
+        subprocess.run(["cp", "-a", source, target], check=True)
 
     def query(self, *words):
         """Run a command that changes nothing, and leave it out of the script."""

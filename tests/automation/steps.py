@@ -8,15 +8,19 @@ import signal
 from contextlib import closing
 from typing import NamedTuple
 
-from tests.automation import commands, rules
+from tests.automation import commands, copies, rules
 from tests.automation.fleet import Fleet
 from tests.automation.hosts import Host, SyncObjHost
+from tests.automation.network import Loopback
 from tests.automation.repair import repair
+from tests.automation.rivals import Rival, majority_without
 from tests.automation.shell import Shell
 from tests.waiting import DEADLINE_SECONDS
 
 GLANCE_SECONDS = 3
 """How long the operator waits for something that need not happen. No rule depends on it."""
+IDLE_SECONDS = 6
+"""How long it takes until the members dial a stopped standby less often."""
 
 
 class Report(NamedTuple):
@@ -26,14 +30,14 @@ class Report(NamedTuple):
     commands: str
 
 
-def run_script(script, directory, installation, other=None, deadline_s=DEADLINE_SECONDS, stop_at=()):
+def run_script(script, directory, installation, other=None, deadline_s=DEADLINE_SECONDS, stop_at=(), machine=Loopback):
     """Run the steps of `script`, which semicolons separate. Hosts with the trait "other" use that installation.
 
-    The run goes on after a violation, unless the cluster cannot be repaired, or the rule is in `stop_at`.
+    The run goes on after a violation, unless the cluster cannot be repaired, or has two histories, or the rule is in `stop_at`.
     """
     shell = Shell(directory, installation)
     with closing(Fleet(shell, deadline_s)) as fleet:
-        operator = Operator(fleet, other or installation)
+        operator = Operator(fleet, other or installation, machine)
         for step in script.split(";"):
             shell.comment(step.strip())
             action, *words = step.split()
@@ -43,20 +47,21 @@ def run_script(script, directory, installation, other=None, deadline_s=DEADLINE_
             except BaseException as error:
                 error.add_note("\n".join(shell.lines))
                 raise
-            if fleet.violations.keys() & {rules.RECOVERS, *stop_at}:
+            if fleet.violations.keys() & {rules.RECOVERS, rules.SPARES_MAJORITY, *stop_at}:
                 break
     return Report(fleet.violations, "\n".join(shell.lines))
 
 
 class Operator:
-    def __init__(self, fleet, other):
-        self._fleet, self._other = fleet, other
+    def __init__(self, fleet, other, machine):
+        self._fleet, self._other, self._machine = fleet, other, machine
 
     # Settings, which apply from the next start.
 
     def install(self, label, *traits):
         fleet, kind = self._fleet, SyncObjHost if "syncobj" in traits else Host
-        host = kind(label, traits, fleet.shell, self._other if "other" in traits else fleet.shell.installation)
+        installation = self._other if "other" in traits else fleet.shell.installation
+        host = kind(label, traits, fleet.shell, installation, self._machine(fleet.shell))
         fleet.hosts[label], fleet.names[host.name] = host, host.peer
 
     def switch(self, host):
@@ -98,6 +103,8 @@ class Operator:
             if not host.settings:
                 self.join(host)
             self._fleet.departed.discard(host.name)
+            if not (host.process or host.directory.exists()):
+                Rival.enter(self._fleet, host, majority_without(self._fleet, host))
             host.start()
 
     def close(self, *hosts):
@@ -132,6 +139,22 @@ class Operator:
             host.name, host.settings = f"{host.label}-{len(self._fleet.names)}", {}
             self._fleet.names[host.name] = host.peer
 
+    # Copies and backups, which the script names.
+
+    def copy(self, host, name):
+        copies.save_directory(self._fleet, host, name)
+
+    def revert(self, host, name):
+        if saved := self._fleet.saved.get(name):
+            copies.put_back(self._fleet, host, saved)
+
+    def backup(self, name):
+        copies.save_backup(self._fleet, name)
+
+    def restore(self, host, name):
+        if saved := self._fleet.saved.get(name):
+            copies.restore(self._fleet, host, saved)
+
     # Commands.
 
     def member(self, verb, host):
@@ -149,14 +172,22 @@ class Operator:
         self._fleet.write()
 
     def read(self):
-        """Run a read-only `SyncObj` to its end."""
-        fleet = self._fleet
-        if fleet.is_healthy():
-            text = fleet.shell.run("reader", json.dumps({"others": [host.peer for host in fleet.servers()]})).text
-            if "keys:" in text and not fleet.keys <= set(text.split()):
-                fleet.violate(rules.RECOVERS, f"a reader lacks acknowledged writes: {text}")
+        """Run a read-only `SyncObj` to its end, and again while it fails beside a healthy cluster."""
+        fleet, outcomes = self._fleet, []
+
+        def has_read():
+            outcomes.append(fleet.shell.run("reader", json.dumps({"others": [host.peer for host in fleet.servers()]})))
+            return outcomes[-1].code == 0 and "keys:" in outcomes[-1].text
+
+        if not fleet.wait(lambda: not fleet.is_healthy() or has_read(), interval_s=1):
+            fleet.violate(rules.RECOVERS, f"a reader cannot read from a healthy cluster: {outcomes[-1]}")
+        elif fleet.is_healthy() and not fleet.keys <= set(outcomes[-1].text.split()):
+            fleet.violate(rules.RECOVERS, f"a reader lacks acknowledged writes: {outcomes[-1].text}")
 
     # Waiting.
+
+    def idle(self):
+        self._fleet.wait(lambda: False, IDLE_SECONDS, interval_s=0.5)
 
     def settle(self):
         """Wait until each running node has its place under a leader, or says why it knows none."""

@@ -1,9 +1,13 @@
 """A few runs of the random operator. The release check has many more."""
 
+import os
+import shutil
 import subprocess
+import sys
 
 import pytest
 
+from tests.automation.network import ISOLATED
 from tests.automation.scenarios import SCENARIOS
 from tests.automation.scripts import draw_script
 from tests.automation.shell import Installation
@@ -18,7 +22,7 @@ def installation():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("seed", "syncobj"), [(2, False), (3, False), (5, False), (2, True)])
+@pytest.mark.parametrize(("seed", "syncobj"), [(2, False), (3, False), (4, False), (4, True)])
 def test_a_random_run_keeps_the_rules(installation, tmp_path, seed, syncobj):
     report = run_script(draw_script(seed, syncobj=syncobj), tmp_path, installation)
     assert not report.violations, report.commands
@@ -31,6 +35,19 @@ def test_a_scenario_keeps_the_rules(installation, tmp_path, name):
     report = run_script(SCENARIOS[name], tmp_path, installation)
     assert not report.violations, report.commands
     subprocess.run(["sh", "-n"], input=report.commands, text=True, check=True)
+
+
+@pytest.mark.long
+def test_machines_in_network_namespaces_keep_the_rules():
+    has_tools = shutil.which("unshare") and shutil.which("ip", path=f"{os.environ['PATH']}:/usr/sbin")
+    if not has_tools or subprocess.run([*ISOLATED, "true"], check=False).returncode:
+        pytest.skip("needs unshare, iproute2 and permission to create namespaces")
+    options = ["--namespaces", "--verbose", "--script", "wiped-standby-has-no-join"]
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.automation", *options], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "--peer=10.77." in done.stdout
 
 
 def test_the_seeds_draw_every_step():

@@ -11,7 +11,10 @@ from raftkv.admin.cluster import Admin
 from raftkv.codec import meeting
 from raftkv.errors import Unavailable
 from raftkv.membership.join import JoinProtocol
+from raftkv.objects.syncobj import SyncObj
+from raftkv.raft.node import Raft
 from raftkv.server import topology
+from raftkv.server.startup import restore_guard
 from raftkv.server.status import StatusReporter
 from tests.automation import rules
 from tests.automation.scenarios import SCENARIOS
@@ -115,3 +118,21 @@ def a_refused_member_is_not_told_to_join(patch):
 
     patch.setattr(meeting, "meet", unhelpful)
     patch.setattr(topology, "meet", unhelpful)
+
+
+@plant_in_processes(rules.RECOVERS, "reader-visits")
+def a_reader_never_becomes_ready(patch):
+    """A read-only `SyncObj` ends without an error, and without having read anything."""
+    patch.setattr(SyncObj, "isReady", lambda syncobj: False)
+
+
+@plant_in_processes(rules.SPARES_MAJORITY, "copy-of-a-removed-founder-is-put-back")
+def a_copy_of_the_only_voter_elects_itself_at_once(patch):
+    """It does not wait to hear whether voters were added since the copy was made."""
+    patch.setattr(Raft, "listening_ticks", 0)
+
+
+@plant_in_processes(rules.SPARES_MAJORITY, "backup-is-restored-on-a-standby")
+def a_restored_backup_ignores_the_original(patch):
+    """A node that was restored from a backup serves, although a member of the original cluster has dialed it."""
+    patch.setattr(restore_guard, "conflict_with", lambda own, original, phase, peers: None)
