@@ -31,10 +31,9 @@ def plain_log_axis(axes: Any) -> None:
     axes.set_yscale("log")
     low, high = axes.get_ylim()
     if high / low < 10:
-        locator = ticker.MaxNLocator(6, steps=(1, 2, 5, 10))
+        axes.yaxis.set_major_locator(ticker.MaxNLocator(6, steps=(1, 2, 5, 10)))
     else:
-        locator = ticker.LogLocator(subs=(1, 2, 5) if high / low < 1000 else (1,), numticks=20)
-    axes.yaxis.set_major_locator(locator)
+        axes.yaxis.set_major_locator(ticker.LogLocator(subs=(1, 2, 5) if high / low < 1000 else (1,), numticks=20))
     axes.yaxis.set_major_formatter("{x:,.10g}")
     axes.yaxis.set_minor_locator(ticker.NullLocator())
 

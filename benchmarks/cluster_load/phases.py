@@ -226,8 +226,8 @@ class Load(Phase):
                 break
             batch.append(self._request(due, now))
             self._scheduled += 1
-        self.next_due = due
         self.is_exhausted = due >= timeline.end and now >= timeline.end
+        self.next_due = math.inf if self.is_exhausted else min(due, timeline.end)
         return batch
 
     def _request(self, due: float, now: float) -> Request:

@@ -11,7 +11,7 @@ from raftkv_bench.cluster_load.result import Outage, Second
 
 BUCKETS_PER_E: Final = 100
 """Latencies are counted in buckets that are 1% wide."""
-OUTAGE_S: Final = 0.5
+OUTAGE_S: Final = 0.2
 OUTAGE_WITH_ERRORS_S: Final = 0.01
 """Shorter waits are not listed as outages."""
 MAX_ERROR_KINDS: Final = 16

@@ -30,6 +30,7 @@ JSON_TYPES = {
     "chaos check": "raftkv_cli.chaos.command:CheckedHistory",
     "bench": "raftkv_bench.results:Results",
     "bench compare": "raftkv_bench.compare:Change",
+    "bench load": "raftkv_bench.cluster_load.result:Result",
     "health": "raftkv.admin.diagnosis.health:Health",
     "doctor": "raftkv.admin.diagnosis.checks:Finding",
     "backup verify": "raftkv.backup.manifest:Manifest",

@@ -3,6 +3,7 @@
 import csv
 import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -19,6 +20,7 @@ from raftkv_cli.commands import bench_load
 from raftkv_cli.main import main
 from tests.client.conftest import Redis
 from tests.e2e.cluster import Cluster
+from tests.shards.cluster import ShardedCluster
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
@@ -117,6 +119,23 @@ def test_a_killed_leader_loses_nothing(tmp_path):
         assert result.longest_outage_ms > 0
         with closing(cluster.connect(successor)) as connection:
             assert connection.call("KEYS", "raftkv-bench:*") == []
+
+
+def test_the_load_follows_a_split(tmp_path):
+    with ShardedCluster(tmp_path) as cluster, ThreadPoolExecutor(1) as executor:
+        cluster.enable()
+        standbys, splits = cluster.add_standbys(), []
+        result = run_steps(
+            cluster.url,
+            lambda: splits.append(executor.submit(cluster.split, standbys)),
+            lambda: splits[0].result(),
+            nothing,
+            keys=200,
+            pipeline=4,
+        )
+        assert (result.verdict, result.keys_left) == ("ok", 0)
+        assert [change.leader for change in result.leader_changes] == [cluster.address(standbys[0])]
+        assert [cluster.call(name, "KEYS", "raftkv-bench:*") for name in cluster.names] == [[], []]
 
 
 def test_the_command_writes_its_files_and_touches_no_other_key(redis, tmp_path):

@@ -1,5 +1,7 @@
 """Tests for the rows, the outages and the open loop's schedule, with a given clock."""
 
+import math
+
 import pytest
 
 from raftkv_bench.cluster_load.interrupts import Interrupts
@@ -24,7 +26,7 @@ def test_an_open_loop_counts_latency_from_when_a_request_was_due():
     for _ in range(100):
         [request] = load.take(1.0)
         load.succeed(request, b"", 1.0)
-    assert (load.take(1.0), load.is_exhausted) == ([], True)
+    assert (load.take(1.0), load.is_exhausted, load.next_due) == ([], True, math.inf)
     timeline.finish(1.0, 0)
     [row] = timeline.seconds
     assert (row.rate, row.p50_ms, row.p99_ms) == pytest.approx((100, 500, 990), rel=0.01)
