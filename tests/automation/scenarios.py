@@ -22,6 +22,8 @@ SCENARIOS = {
     "found n1 n2 n3; lead n2; member demote n3; member remove n3; repair",
     "replace-is-repeated": f"{_THREE}; found n1 n2 n3; wipe n3; start n3; repair; member replace n3",
     "wiped-node-has-a-rewritten-list": f"{_GROWN}; render n1 n2 n3; wipe n3; start n3; settle; repair",
+    "contact-waits-to-form-a-cluster": f"{_THREE}; install n4; found n1; render n2 n3 n4; start n2; settle; render n3; "
+    "start n3; settle",
     "reader-visits": f"{_SYNCOBJS}; read",
     # The next three depend on when a dial comes, so they try more than once.
     "snapshot-is-put-back-beside-ephemeral-voters": "install n1; install n2 embedded ephemeral; "
