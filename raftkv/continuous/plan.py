@@ -121,7 +121,9 @@ def _plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
         except OtherKey as error:  # a later full backup may have this key
             skipped[piece] = error
             break
-    base = max(log.bases, key=lambda base: _order_of(base, offset_ms), default=None)
+    # A backup from before the first batch has the clock 0. It precedes every later piece, whatever its wall clock said.
+    bases = [base for base in log.bases if base.clock_ms != 0 or tip is None or not tip.clock_ms]
+    base = max(bases, key=lambda base: _order_of(base, offset_ms), default=None)
     reached = max((0, 0) if tip is None else tip.order, (0, 0) if base is None else _order_of(base, offset_ms))
     _check_skipped(log, skipped, reached, warn)
     if tip is not None and (base is None or _order_of(base, offset_ms) < tip.order):

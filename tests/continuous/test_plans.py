@@ -5,7 +5,8 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.retention import name_of
+from raftkv.backup.pages import pages_of
+from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place, Time
 from tests.backup.samples import PASSPHRASE
@@ -195,3 +196,13 @@ def test_a_position_before_a_new_passphrase_stays_restorable():
     assert cluster.bucket.restored(Place(before[0])) == before
     with pytest.raises(BackupError, match="--key-file"):
         cluster.bucket.restored(Place(cluster.state[0]))
+
+
+def test_a_backup_from_before_the_first_batch_is_not_the_newest_although_its_wall_clock_was_ahead():
+    cluster = Cluster()
+    first = replace(cluster.source, clock_ms=0, created_ms=cluster.bucket.now_ms + 7_200_000)
+    BackupSet(cluster.bucket.root, "raftkv", cluster.id, first.origin).add(first, pages_of(cluster.driver.store), None)
+    cluster.pieces(1)
+    cluster.back_up()
+    cluster.pieces(1)
+    assert cluster.bucket.restored() == cluster.state
