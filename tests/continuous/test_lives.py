@@ -44,3 +44,9 @@ def test_files_may_be_deleted_from_outside_while_retention_runs(seed):
     life = Life(seed)
     life.run()
     assert any(disk.has_gap for disk in life.disks())
+
+
+def test_a_rollback_may_bring_writes_back_while_a_start_restores():
+    life = Life(11002391)
+    life.run()
+    assert life.has_overlapped

@@ -104,7 +104,8 @@ class Instance:
 
     def _restore(self):
         disk, root, checker = Disk(self._scheduler.rng), self._life.store.connect(), self._life.checker
-        safe, tuning = checker.safe_writes(), self._settings.tuning
+        safe = checker.safe_writes() - checker.set_aside  # a rollback may bring writes back while this start reads
+        tuning = self._settings.tuning
         if (replay := find_newest(root, None, "raftkv", self._life.trace)) is not None:
             replay.load(disk.store)
             header = self._begin_state(replay, disk)
