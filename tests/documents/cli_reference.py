@@ -26,7 +26,7 @@ def commands(command=main, path="raftkv"):
     """Yield the path and the object of `command` and of each visible command below it."""
     yield path, command
     if isinstance(command, click.Group):
-        context = click.Context(command)
+        context = _context_of(command)
         for name in command.list_commands(context):
             child = command.get_command(context, name)
             if not child.hidden:
@@ -52,7 +52,7 @@ def _spell_ranges(text):
 
 
 def _rows(command):
-    context = click.Context(command)
+    context = _context_of(command)
     records = [param.get_help_record(context) for param in command.params if isinstance(param, click.Option)]
     return [(f"`{names}`", _spell_ranges(text)) for names, text in filter(None, records)]
 
@@ -89,7 +89,7 @@ def _own_rows(found, common):
 
 
 def _section(path, command, rows, common):
-    context = click.Context(command)
+    context = _context_of(command)
     usage = " ".join([path, *command.collect_usage_pieces(context)])
     if getattr(command, "invoke_without_command", False):  # older versions of click omit the brackets
         usage = usage.replace(" COMMAND ", " [COMMAND] ")
@@ -117,3 +117,8 @@ def render():
     for path, rows in _own_rows(found, common).items():
         lines += _section(path, found[path], rows, common)
     return "\n".join(lines)
+
+
+def _context_of(command):
+    """click keeps the help option of a command's first context, so that must have the real names."""
+    return click.Context(command, help_option_names=main.context_settings["help_option_names"])
