@@ -30,7 +30,7 @@ class Change(Struct, frozen=True, omit_defaults=True, rename=JSON_NAMES):
         ratio: `after / before`, or None if `before` is 0.
         others: The median of that ratio over the other systems, or None if none has the figure in both runs.
         verdict: "same" if the change is at most `MIN_CHANGE`. A larger one is "unclear" if it is within the spread of
-            the rounds, or if the other systems changed too.
+            the rounds, or if the other systems or the load generator changed too.
         paired: The ratio within each round, if the two were measured together.
     """
 
@@ -56,6 +56,8 @@ def compare(before: Results, after: Results) -> list[Change]:
         if old.system == REFERENCE:
             others = _others_ratio([pair for pair in pairs if pair[0].key == old.key])
             verdict = _verdict(old, new, others)
+            if verdict != "same" and before.generator != after.generator:
+                verdict = "unclear"
             changes.append(
                 Change(old.scenario, old.label, old.unit, old.median, new.median, _ratio(old, new), others, verdict)
             )

@@ -124,6 +124,7 @@ class Results(Struct, kw_only=True):
         fsync_ms: Latency of a 4 KiB fsync, measured before each scenario.
         skipped: Measurements that were skipped, each with the reason.
         warnings: Reasons to distrust the run. Absent from older results.
+        generator: What loaded a user's running cluster. Absent if that was the Python client, and from other suites.
     """
 
     format: int = FORMAT
@@ -139,6 +140,7 @@ class Results(Struct, kw_only=True):
     skipped: list[str] = []
     failed: list[str] = []
     warnings: list[str] | msgspec.UnsetType = msgspec.UNSET
+    generator: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def read(path: Path) -> Results:
@@ -265,6 +267,10 @@ class Recorder:
             self._results.curves.append(curve := Curve(self._chapter, name, self._system, x_unit, unit, [], []))
         curve.x.append(x)
         curve.y.append(y)
+
+    def generator(self, name: str) -> None:
+        """Record what loads a user's running cluster."""
+        self._results.generator = name
 
     def warn(self, line: str) -> None:
         """Record a reason to distrust the run. Duplicates are ignored."""

@@ -6,7 +6,7 @@ All calls block. A user who may not run one of the questions still gets a view, 
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import hiredis
@@ -73,10 +73,12 @@ def connect(address: Address, settings: Settings, db: int = 0, asks_for_map: boo
         login = (settings.username, settings.password)
         commands.append((b"AUTH", *(part.encode(errors="surrogateescape") for part in login)))
     commands.append((b"SELECT", b"%d" % db) if db else (b"PING",))
+    commands += [_SLOTS] * asks_for_map
     try:
         connection = Connection(connected)
-        for command, reply in zip(commands, _call(connection, commands + [_SLOTS] * asks_for_map), strict=False):
-            if isinstance(reply, hiredis.ReplyError) and (command != (b"PING",) or code(reply) in ("NOAUTH", "ERR")):
+        # Check each reply as it arrives: a server that refuses the connection sends one error, and closes it.
+        for command, reply in zip(commands, _call(connection, commands), strict=True):
+            if isinstance(reply, hiredis.ReplyError) and _rejects(command, reply):
                 raise Rejected(str(reply))
     except OSError:
         connected.close()
@@ -89,12 +91,19 @@ def code(error: hiredis.ReplyError) -> str:
     return str(error).partition(" ")[0]
 
 
-def _call(connection: Connection, commands: Sequence[Sequence[bytes]]) -> list[Any]:
+def _rejects(command: tuple[bytes, ...], error: hiredis.ReplyError) -> bool:
+    """Return whether the error makes a new connection unusable. A user need not have the right to ask questions."""
+    return code(error) in ("DENIED", "ERR", "NOAUTH") if command == (b"PING",) else command != _SLOTS
+
+
+def _call(connection: Connection, commands: Sequence[Sequence[bytes]]) -> Iterator[Any]:
+    """Send `commands` at once, and yield their replies as they arrive."""
     connection.socket.sendall(b"".join(encode(*command) for command in commands))
-    replies: list[Any] = []
-    while len(replies) < len(commands):
-        replies += connection.replies()
-    return replies[: len(commands)]
+    missing = len(commands)
+    while missing:
+        replies = connection.replies()[:missing]
+        missing -= len(replies)
+        yield from replies
 
 
 class Probe:
@@ -117,7 +126,7 @@ class Probe:
     def view(self) -> View:
         """Ask the node."""
         if self._info is None:
-            self._info = _fields(_call(self._connection, [(b"INFO",)])[0])
+            self._info = _fields(next(_call(self._connection, [(b"INFO",)])))
         replies = dict(zip(self._questions, _call(self._connection, self._questions), strict=True))
         flat = replies.get(_HELLO)
         hello = dict(zip(map(_text, flat[::2]), flat[1::2], strict=False)) if isinstance(flat, list) else {}

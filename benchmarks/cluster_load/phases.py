@@ -40,11 +40,18 @@ class Request:
 
 
 class Keys:
-    """The keys of a run, under `prefix`. It encodes their requests, and reports the replies to `ledger`."""
+    """The keys of a run, under `prefix`. It encodes their requests, and reports the replies to `ledger`.
+
+    A write to an existing key has `XX`, because a frozen node may deliver it after the key has been deleted.
+
+    Attributes:
+        is_plain: Whether unchecked writes omit `XX`.
+    """
 
     def __init__(self, plan: Plan, db: int, prefix: str) -> None:
         self.prefix = prefix
         self.ledger = Ledger(plan.keys if plan.check else 0)
+        self.is_plain = True
         self._is_checked = plan.check
         self._name = self.prefix.encode() + b"%d"
         self._db = db
@@ -58,10 +65,13 @@ class Keys:
         if command != "SET":
             data = b"*2\r\n$3\r\n%b\r\n$%d\r\n%b\r\n" % (command.encode(), len(name), name)
         elif not self._is_checked:
-            data = b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, self._value_bytes, self._value)
+            data = (
+                b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n"
+                if self.is_plain
+                else b"*4\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n$2\r\nXX\r\n"
+            ) % (len(name), name, self._value_bytes, self._value)
         else:
             write = self.ledger.begin(key)
-            # XX: a write that a frozen node delivers after the run must not recreate a deleted key.
             data = (
                 b"*4\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$%d\r\n%b%b\r\n$3\r\nGET\r\n"
                 if write.creates

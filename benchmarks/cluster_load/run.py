@@ -52,8 +52,10 @@ class _Measurement(NamedTuple):
     busy_share: float
 
 
-def run(settings: Settings, plan: Plan, observer: Observer, interrupts: Interrupts) -> Result:
-    """Run `plan` on the cluster of `settings`.
+def run(
+    settings: Settings, plan: Plan, observer: Observer, interrupts: Interrupts, *, always_xx: bool = False
+) -> Result:
+    """Run `plan` on the cluster of `settings`. With `always_xx`, unchecked writes cannot recreate a key either.
 
     Raises:
         BenchmarkFailed: The load could not begin.
@@ -61,7 +63,7 @@ def run(settings: Settings, plan: Plan, observer: Observer, interrupts: Interrup
     with closing(Routing(settings)) as routing:
         routing.wait_until_ready(lambda: interrupts.count > 0)
         with closing(Clients(routing, plan.clients)) as clients:
-            return _Run(plan, routing, clients, observer, interrupts).execute()
+            return _Run(plan, routing, clients, observer, interrupts).execute(always_xx)
 
 
 class _Run:
@@ -73,7 +75,7 @@ class _Run:
         self._keys = Keys(plan, routing.settings.db, f"raftkv-bench:{secrets.token_hex(8)}:")
         self._keys_left = 0
 
-    def execute(self) -> Result:
+    def execute(self, always_xx: bool) -> Result:
         self._prepare()
         self._observer.on_start(self._servers(), len(set(self._routing.groups)), self._keys.prefix)
         fill = self._sweep("SET", self._plan.keys, stopped_by=1)
@@ -84,6 +86,7 @@ class _Run:
                 raise BenchmarkFailed(
                     "interrupted" if self._interrupts.count else f"cannot write the keys: {fill.problem}"
                 )
+            self._keys.is_plain = not always_xx
             measurement = self._measure()
             self._clients.run(check)
         return self._result(measurement, check)

@@ -21,6 +21,7 @@ KEYS = 1_000
 
 def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float) -> None:
     """Measure SET and GET at `server`. Each load deletes its keys, also after an error or an interrupt."""
+    recorder.generator("raftkv bench load")
     for count in (1, 64):
         for load in (Load("SET", count, seconds), Load("GET", count, seconds)):
             recorder.set_status(load.label)
@@ -49,7 +50,7 @@ def _run(server: str, load: Load) -> Result:
     )
     with counting_signals() as interrupts:
         try:
-            return run(parse_url(server), plan, Observer(), interrupts)
+            return run(parse_url(server), plan, Observer(), interrupts, always_xx=True)
         finally:
             if interrupts.count:
                 raise KeyboardInterrupt

@@ -62,6 +62,21 @@ def test_a_change_shared_by_other_systems_is_unclear() -> None:
     assert (latency.ratio, latency.others, latency.verdict) == (3.0, 1.0, "worse")
 
 
+def test_a_change_of_the_load_generator_is_not_credited_to_the_cluster(tmp_path: Path) -> None:
+    """Results of `quick --server` that name no generator come from the Python client, which is several times slower."""
+    old, new = results(100.0, 100.0), results(500.0, 500.0)
+    old.suite = new.suite = "quick --server"
+    Recorder(new, "SET and GET", "raftkv", lambda _: None).generator("raftkv bench load")
+    paths = [tmp_path / "old.json", tmp_path / "new.json"]
+    for made, path in zip((old, new), paths, strict=True):
+        write(made, path)
+    done = CliRunner().invoke(command.bench, ["compare", *map(str, paths)])
+    assert (done.exit_code, done.stdout.count("raftkv bench load"), "better" in done.stdout) == (0, 1, False)
+    assert compare(old, new)[0].verdict == "unclear"
+    old.generator = new.generator
+    assert compare(old, new)[0].verdict == "better"
+
+
 @pytest.mark.parametrize(
     ("before", "after", "ratio", "verdict"), [(0, 3, None, "worse"), (3, 0, 0.0, "better"), (0, 0, None, "same")]
 )

@@ -3,6 +3,7 @@
 import csv
 import json
 import shutil
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -12,12 +13,16 @@ from click.testing import CliRunner
 from raftkv.client.url import parse_url
 from raftkv_bench.cluster_load import text
 from raftkv_bench.cluster_load.interrupts import Interrupts
+from raftkv_bench.cluster_load.phases import Load
 from raftkv_bench.cluster_load.plan import Plan
 from raftkv_bench.cluster_load.run import Observer, run
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import ask, call
+from raftkv_bench.results import Recorder
+from raftkv_bench.workloads import own_cluster
 from raftkv_cli.commands import bench_load
 from raftkv_cli.main import main
+from tests.benchmarks.sample_results import results
 from tests.client.conftest import Redis
 from tests.e2e.cluster import Cluster
 from tests.shards.cluster import ShardedCluster
@@ -159,6 +164,34 @@ def test_an_unchecked_run_does_not_claim_that_nothing_was_lost(redis):
     done = command("--server", redis.url, "--duration", 0.1, "--keys", 5, "--no-check", "--json")
     result = json.loads(done.stdout)
     assert (done.exit_code, result["verdict"], result["checked"], result["lost"]) == (0, "unchecked", 0, None)
+
+
+def test_no_write_of_a_quick_run_can_recreate_a_deleted_key(redis, tmp_path, monkeypatch):
+    """A frozen node may deliver a write after the run has deleted its keys."""
+    late, succeed = [], Load.succeed
+
+    def record(self, request, reply, now):
+        if b"SET" in request.data and len(late) < 10:
+            late.append(request.data)
+        succeed(self, request, reply, now)
+
+    monkeypatch.setattr(Load, "succeed", record)
+    measured = results()
+    own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=redis.url, seconds=0.05)
+    with socket.create_connection(("127.0.0.1", redis.port), DEADLINE_SECONDS) as node, node.makefile("rb") as replies:
+        node.sendall(b"".join(late))
+        assert {replies.readline() for _ in late} == {b"$-1\r\n"}
+    assert call(redis.port, b"DBSIZE") == 0
+    assert measured.generator == "raftkv bench load"
+
+
+def test_the_reason_for_a_refused_connection_is_shown(redis):
+    """The server sends one error and closes the connection, as a node does for a client without TLS."""
+    with socket.create_connection(("127.0.0.1", redis.port), DEADLINE_SECONDS) as only:
+        only.sendall(b"CONFIG SET maxclients 1\r\n")
+        assert only.recv(5) == b"+OK\r\n"
+        with pytest.raises(BenchmarkFailed, match="max number of clients"):
+            run_steps(redis.url, nothing)
 
 
 def test_the_keys_are_deleted_if_the_output_fails(redis):
