@@ -4,7 +4,7 @@ Once the main thread has ended, asyncio cannot look up names, and the libraries'
 That affects SFTP and every asynchronous file system. Nothing here imports a library into the program.
 
 The environment and fsspec's options belong to the whole program, which may have changed them: for the node's store, as
-with renewed keys, or for another store. So the child prefers those of the last upload, and asks the store if they differ.
+with renewed keys, or for another store. So the child keeps the current ones only if they reach the node's backup.
 """
 
 from __future__ import annotations
@@ -43,30 +43,32 @@ def _suits_child(protocol: str) -> bool:
 
 
 class ExitSettings(Struct, frozen=True):
-    """The values of `current_settings` among which a child chooses, best first."""
+    """Two values of `current_settings`: the present one, and that of the last upload or else of the node's start."""
 
-    candidates: list[str]
+    current: str
+    earlier: str
     has_uploaded: bool
 
-    def apply(self, where: str) -> None:
-        """In the child, take the first settings that reach the node's store, or else the very first. It blocks."""
-        if len(set(self.candidates)) > 1:
-            for settings in self.candidates:
-                _apply(settings)
-                if self._reaches(where):
-                    return
-        _apply(self.candidates[0])
+    def apply(self, where: str, cluster_id: str) -> None:
+        """In the child, take the current settings, unless they lead elsewhere or only the earlier ones work. It blocks."""
+        is_current = True if self.current == self.earlier else self._finds_backup(self.current, where, cluster_id)
+        if is_current is None:
+            is_current = not self._finds_backup(self.earlier, where, cluster_id)
+        _apply(self.current if is_current else self.earlier)
 
-    def _reaches(self, where: str) -> bool:
-        """Another store may have a bucket of the same name, but it lacks what the node has uploaded."""
+    def _finds_backup(self, settings: str, where: str, cluster_id: str) -> bool | None:
+        """Return None if the store fails. Another store may have a bucket of the same name, but lacks the node's files."""
+        _apply(settings)
         with suppress(BackupError):
             location = with_brief_retries(locate(where))
             try:
                 with reported(location, "list"):
-                    return bool(location.names()) if self.has_uploaded else location.exists()
+                    if self.has_uploaded:
+                        return any(cluster_id[:8] in name for name in location.names())
+                    return location.exists() or None
             finally:
                 disconnect(location)
-        return False
+        return None
 
 
 class StoreSettings:
@@ -84,9 +86,7 @@ class StoreSettings:
         """Return what a child needs if the program is exiting."""
         if threading.main_thread().is_alive():
             return None
-        if self._uploaded_with:
-            return ExitSettings([self._uploaded_with, current_settings()], has_uploaded=True)
-        return ExitSettings([current_settings(), self._at_start], has_uploaded=False)
+        return ExitSettings(current_settings(), self._uploaded_with or self._at_start, bool(self._uploaded_with))
 
 
 def current_settings() -> str:

@@ -14,6 +14,7 @@ from raftkv_bench.systems.s3_server import running_s3
 
 URL = "https://store.invalid/app"
 """Its file system is asynchronous, like those of gcsfs and adlfs. It is never opened."""
+CLUSTER_ID = "0123abcd" * 4
 
 pytestmark = pytest.mark.long
 
@@ -61,7 +62,7 @@ def test_options_in_memory_replace_those_of_the_environment(own_settings):
     fsspec.config.conf.update(gs={"token": "anon", "timeout": 5}, other={1: 2})
     for_child = StoreSettings().for_child()
     fsspec.config.conf.clear()
-    for_child.apply(URL)
+    for_child.apply(URL, CLUSTER_ID)
     assert fsspec.config.conf["gs"] == {"token": "anon", "timeout": 5}
 
 
@@ -78,7 +79,8 @@ def point_at(server, way):
     ("uploaded", "refusing", "has_backup", "chosen"),
     [
         (True, None, {"earlier"}, "earlier"),  # the program has turned to another store
-        (True, None, {"earlier", "later"}, "earlier"),
+        (True, "later", {"earlier"}, "earlier"),
+        (True, None, {"earlier", "later"}, "later"),  # the earlier keys may only be able to read by now
         (True, "earlier", {"earlier"}, "earlier"),  # a bucket of the same name is no substitute
         (True, "earlier", {"earlier", "later"}, "later"),  # as with renewed keys
         (False, None, set(), "later"),  # the program has configured its store after the start
@@ -94,9 +96,10 @@ def test_the_child_takes_the_settings_that_reach_the_backup(
             settings.note_upload(current_settings())
         point_at(other, way)
         for name, server in servers.items():
-            server.objects = {"app/piece": b""} if name in has_backup else {}
+            owner = CLUSTER_ID[:8] if name in has_backup else "ffffffff"
+            server.objects = {f"app/raftkv-log-{owner}-00000000/header": b""}
             server.deny = lambda method, query, name=name: name == refusing
-        settings.for_child().apply("s3://backups/app")
+        settings.for_child().apply("s3://backups/app", CLUSTER_ID)
         servers[chosen].deny = lambda method, query: False
         locate("s3://backups/app").put("last", b"")
         assert [name for name, server in servers.items() if "app/last" in server.objects] == [chosen]
