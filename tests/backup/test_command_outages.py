@@ -100,3 +100,10 @@ def test_a_denied_listing_leaves_the_retries_to_the_reads(s3, clock):
     fill("single")
     refuse(s3, lambda key: (clock.slept_s < RETRY_S - 5 and UNAVAILABLE) if key else _error(403, "AccessDenied"))
     assert invoke("verify").exit_code == 0
+
+
+def test_a_moment_needs_the_listing_and_reports_its_denial(s3, clock):
+    fill("single")
+    refuse(s3, lambda key: not key and _error(403, "AccessDenied"))
+    result = CliRunner().invoke(main, ["backup", "verify", URL, "--at", "1"])
+    assert (result.exit_code, "AccessDenied" in result.output) == (1, True)
