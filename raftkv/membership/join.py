@@ -388,7 +388,8 @@ class JoinProtocol:
         group = "" if shards is None else f" --group {shards.group}"
         return (
             ". An operator has removed it, or the autopilot after a long silence. To bring it back, run "
-            f"`raftkv member add {node}={announce.peer_address}{group}`, and start it again"
+            f"`raftkv member add {node}={announce.peer_address}{group}`, and start it again. It then votes, until you run "
+            f"`raftkv member demote {node}{group}`"
         )
 
     def _check_version(self, node: NodeId, announce: Announce) -> AnnounceResponse | None:

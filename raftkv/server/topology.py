@@ -61,7 +61,6 @@ class Topology:
         self._searches: list[asyncio.Future[None]] = []
         self.removed = ""
         """Why this node is no longer a member; empty while it is one."""
-        """Whether the node has learned that it is no longer a member."""
         self.conflict: InvalidSettings | None = None
         """Set if this node was founded or restored alone, and has then met a member of another cluster."""
         self.successor: Hello | None = None
