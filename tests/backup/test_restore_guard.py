@@ -1,6 +1,7 @@
 """A restored node asks its peers, and never serves beside a cluster that it can reach."""
 
 import os
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -42,6 +43,8 @@ def test_which_peers_keep_a_restored_node_from_serving():
         (OWN, ASKING, [peer(has_leader=None)], True),
         (OWN, SERVING, [peer(has_leader=True)], True),
         (OWN, SERVING, [peer(cluster_id=b"new", has_leader=True)], False),
+        (OWN, ASKING, [peer(cluster_id=b"new", entries=9)], True),
+        (OWN, ASKING, [peer(cluster_id=b"new", entries=0), peer("n2", cluster_id=b"new", entries=9)], False),
         (OWN, ASKING, [peer(restore_phase=ASKING)], True),
         (OWN, ASKING, [peer("n3", restore_phase=ASKING)], False),
         (OWN, ASKING, [peer("n3", restore_phase=SERVING)], True),
@@ -109,6 +112,22 @@ def test_a_restored_node_leaves_a_working_cluster_alone(site, settings, monkeypa
     assert not starts(node)
     (site.root / "restored" / "n3" / REFUSED_PATH).unlink()
     assert node.start().client.get("key") == b"old"
+
+
+@pytest.mark.long
+def test_a_copy_from_before_a_restored_cluster_grew_leaves_it_alone(site, monkeypatch):
+    for one in backed_up(site):
+        one.close()
+    first = restored(site, "n1", cluster=None, listens=True).start()
+    first.close()
+    shutil.copytree(site.root / "restored" / "n1", site.root / "copy")
+    first.start()
+    later = [site.node(name, data_dir=None, join=site.peers["n1"]).start() for name in ("n2", "n3")]
+    first.client.set("key", "newest")
+    first.close()
+    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 3.0)
+    assert not starts(site.node("n1", data_dir=site.root / "copy", cluster=None, listens=True))
+    assert [one.client.get("key") for one in later] == [b"newest"] * 2
 
 
 STALE_SECRET = b"the secret before the rotation"

@@ -5,6 +5,7 @@ Such a node is its own only voter, so Raft does not stop it. Until it has a seco
 - Before it serves, it asks the peers in its settings, and hears the nodes that dial it. It completes no handshake with
   them meanwhile, because that would make them stop.
 - It refuses to run beside a cluster that works, unless it was restored to replace that one.
+- A member of its own cluster shows that the directory is an old copy, from before the cluster grew. It refuses too.
 - Restored nodes listen before they ask, so of any two, at least one finds the other. One that serves already continues.
   Between equals, the first by name does.
 - Peers that do not answer cannot delay a restore after a disaster. The node serves, keeps asking, and stops if it
@@ -53,6 +54,13 @@ def conflict_with(own: Identity, original: str, phase: RestorePhase, peers: Coll
     for peer in peers:
         who = f"{peer.node} at {peer.peer_address}"
         is_original_of_copy = not own.epoch and peer.first_cluster_id.hex() == original
+        if (
+            phase is RestorePhase.ASKING
+            and peer.cluster_id == own.cluster_id
+            and peer.node != own.node
+            and peer.entries
+        ):
+            return f"{who} has joined the restored cluster since, so this directory is an old copy"
         if peer.cluster_id == own.cluster_id or is_original_of_copy or _is_empty(peer):
             continue
         if peer.restore_phase:
