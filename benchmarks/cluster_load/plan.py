@@ -14,6 +14,10 @@ MAX_VALUE_BYTES: Final = 32 << 20
 MAX_KEYS: Final = 10_000_000
 MAX_REQUESTS_IN_FLIGHT: Final = 100_000
 MAX_BYTES_IN_FLIGHT: Final = 1 << 30
+REDIS_KEY_BYTES: Final = 128
+REDIS_CONNECTION_BYTES: Final = 64 << 10
+REDIS_ROUNDING: Final = 1.25
+"""Upper estimates of Redis's overhead: for each key, for each connection, and from its allocator's size classes."""
 
 
 class Plan(Struct, frozen=True, kw_only=True):
@@ -54,6 +58,12 @@ class Plan(Struct, frozen=True, kw_only=True):
     def data_bytes(self, prefix: str) -> int:
         """Return about how large all keys under `prefix` are, with their values."""
         return self.keys * (len(prefix) + len(str(self.keys - 1)) + self.value_bytes)
+
+    def redis_memory_bytes(self, prefix: str, groups: int) -> float:
+        """Return an upper estimate of the memory that the load takes on one of `groups` Redis masters."""
+        keys_bytes = self.data_bytes(prefix) * REDIS_ROUNDING + self.keys * REDIS_KEY_BYTES
+        buffer_bytes = 2 * self.pipeline * self.value_bytes * REDIS_ROUNDING  # requests and replies
+        return keys_bytes / groups + self.clients * (REDIS_CONNECTION_BYTES + buffer_bytes)
 
 
 def size(count_bytes: float) -> str:

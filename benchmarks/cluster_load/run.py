@@ -96,12 +96,12 @@ class _Run:
         routing, plan = self._routing, self._plan
         home = routing.targets[HOME_SLOT]
         nodes = {home} if routing.settings.db and home else routing.in_use
-        for node in nodes:
-            needed_bytes = plan.data_bytes(self._keys.prefix) / len(nodes)
+        needed_bytes = plan.redis_memory_bytes(self._keys.prefix, len(nodes))
+        for node in nodes:  # at its limit, a Redis evicts other keys or refuses other clients' writes
             if node.view and node.view.free_bytes is not None and needed_bytes > node.view.free_bytes:
                 raise BenchmarkFailed(
-                    f"the keys need {size(needed_bytes)}, but {node.address} has room for "
-                    f"{size(node.view.free_bytes)}; lower --keys or --value-size"
+                    f"the load needs up to {size(needed_bytes)}, but {node.address} has room for "
+                    f"{size(node.view.free_bytes)}; lower --keys, --value-size or --clients"
                 )
         _allow_files(plan.clients * (len(nodes) + 1) + SPARE_FILES)  # a failover opens a second set of connections
         self._clients.open(nodes)

@@ -22,6 +22,8 @@ KEYS = 1_000
 def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float) -> None:
     """Measure SET and GET at `server`. Each load deletes its keys, also after an error or an interrupt."""
     recorder.generator("raftkv bench load")
+    if parse_url(server).spread is not None:
+        recorder.warn("spread in the URL is ignored: the load goes only to leaders")
     for count in (1, 64):
         for load in (Load("SET", count, seconds), Load("GET", count, seconds)):
             recorder.set_status(load.label)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TextIO, TypeVar
 
 import click
 
@@ -109,10 +109,12 @@ def load(
 
     plan = Plan(**options)
     settings = parse_url(as_url(server), timeout_s=timeout or (None if "timeout=" in server else CALL_TIMEOUT_S))
+    if settings.spread is not None:
+        raise click.BadParameter("the load goes only to leaders; remove spread from the URL", param_hint="--server")
     plot_path, directory = _plot_path(output)
     csv_paths = {path.absolute() for path in (csv_path, directory and directory / "load.csv") if path}
     with ExitStack() as stack:
-        files = [stack.enter_context(path.open("w", encoding="utf-8", newline="")) for path in csv_paths]
+        files = [stack.enter_context(_open_csv(path)) for path in csv_paths]
         printer = text.Printer(plan, lambda line: click.echo(line, err=as_json), files)
         try:
             result = run.run(settings, plan, printer, stack.enter_context(interrupts.counting_signals()))
@@ -127,6 +129,13 @@ def load(
         plot.draw(result, plot_path)
         click.echo(f"plot     {plot_path}", err=as_json)
     sys.exit(EXIT_CODES[result.verdict])
+
+
+def _open_csv(path: Path) -> TextIO:
+    try:
+        return path.open("w", encoding="utf-8", newline="")
+    except OSError as error:
+        raise click.UsageError(f"cannot write {path}: {error.strerror}") from error
 
 
 def _plot_path(output: Path | None) -> tuple[Path | None, Path | None]:

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -238,6 +239,35 @@ def test_a_load_that_the_server_cannot_take_writes_nothing(redis, setting):
 def test_an_impossible_option_is_refused_before_any_connection(redis, options):
     assert command("--server", redis.url, *options.split()).exit_code == 2
     assert b"total_connections_received:1\r" in call(redis.port, b"INFO", b"stats")
+
+
+@pytest.mark.parametrize("options", [{"keys": 10_000}, {"clients": 200}, {"value_bytes": 16_400, "pipeline": 16}])
+def test_a_redis_evicts_no_key_for_the_load(redis, options):
+    """The keys and values alone would fit, but not with Redis's overhead. With the estimated room, the load runs."""
+
+    def leave_room(room_bytes):
+        used_bytes = int(re.search(rb"used_memory:(\d+)", call(redis.port, b"INFO", b"memory"))[1])
+        call(redis.port, b"CONFIG", b"SET", b"maxmemory", b"%d" % (used_bytes + room_bytes))
+
+    options = {"clients": 4, "keys": 20, "duration_s": 0.2} | options
+    call(redis.port, b"CONFIG", b"SET", b"maxmemory-policy", b"allkeys-lru")
+    leave_room(1_600_000)
+    with pytest.raises(BenchmarkFailed, match="has room for"):
+        run_steps(redis.url, **options)
+    leave_room(Plan(**options).redis_memory_bytes("raftkv-bench:0123456789abcdef:", 1) + 500_000)
+    assert run_steps(redis.url, **options).verdict == "ok"
+    assert b"evicted_keys:0\r" in call(redis.port, b"INFO", b"stats")
+
+
+def test_an_unwritable_csv_file_does_not_have_the_exit_code_of_a_loss(redis, tmp_path):
+    assert command("--server", redis.url, "--csv", tmp_path / "missing" / "rows.csv").exit_code == 2
+
+
+def test_spread_is_not_ignored_in_silence(redis, tmp_path):
+    url, measured = f"{redis.url}?spread=round-robin", results()
+    assert command("--server", url).exit_code == 2
+    own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=url, seconds=0.05)
+    assert any("spread" in warning for warning in measured.warnings)
 
 
 def test_no_variable_selects_the_server(redis, monkeypatch):
