@@ -1,11 +1,15 @@
 """Where the password comes from, a stored state under a wrong one, and changing it."""
 
+from unittest.mock import Mock
+
 import pytest
+from structlog.testing import capture_logs
 
 import raftkv
 from raftkv.errors import Corrupt, InvalidSettings
 from raftkv.objects.machine.journal import START, Journal
-from raftkv.objects.syncobj import SyncObjException
+from raftkv.objects.syncobj import SyncObjConf, SyncObjException
+from raftkv.objects.syncobj.member import Member
 from raftkv.objects.syncobj.passwords import PASSWORD, PASSWORD_FILE, PREVIOUS_PASSWORD, Keyring, password_of
 from raftkv.objects.syncobj.signed_pickle import Kind, Signer, marked, pickled, secret_of
 from raftkv_cli.polling import wait_until
@@ -182,3 +186,12 @@ def test_empty_variables_do_not_let_a_node_run_exposed(make, monkeypatch):
     monkeypatch.setenv(PASSWORD_FILE, "")
     with pytest.raises(InvalidSettings, match=f"{PASSWORD}, .*{PASSWORD_FILE}"):
         make(bindAddress="0.0.0.0:4321")
+
+
+@pytest.mark.parametrize(("password", "warnings"), [("", 1), (b"", 1), ("secret", 0)])
+def test_an_exposed_node_warns_of_an_empty_password(password, warnings):
+    """The node is never started."""
+    conf = SyncObjConf(password=password, bindAddress="0.0.0.0:4321")
+    with capture_logs() as logged:
+        Member("127.0.0.1:4321", [], conf, secret_of(password), Mock())
+    assert [one["event"] for one in logged].count("password_empty") == warnings
