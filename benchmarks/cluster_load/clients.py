@@ -39,6 +39,10 @@ REFUSALS: Final = frozenset({
 """The errors after which a write is known to have had no effect."""
 
 
+class NoConnections(BenchmarkFailed):
+    """The clients cannot each have a connection."""
+
+
 class _Client:
     """A client's connections, and the state of its batch."""
 
@@ -94,7 +98,7 @@ class Clients:
         """Connect every client to each of `nodes`.
 
         Raises:
-            BenchmarkFailed: A connection failed.
+            NoConnections: A connection failed.
         """
         for node in nodes:
             for client in self._clients:
@@ -103,7 +107,7 @@ class Clients:
             time.sleep(0.002)
             self._finish_opening(0.0)
             for node, (_, why) in self._failures.items():
-                raise BenchmarkFailed(f"cannot open {len(self._clients):,} connections to {node.address}: {why}")
+                raise NoConnections(f"cannot open {len(self._clients):,} connections to {node.address}: {why}")
 
     def run(self, phase: Phase) -> None:
         """Send the requests of `phase` until it has no more and all have ended, or until it is aborted."""

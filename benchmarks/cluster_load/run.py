@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from raftkv.client.url import Address, Settings
 from raftkv.slots import HOME_SLOT
-from raftkv_bench.cluster_load.clients import Clients
+from raftkv_bench.cluster_load.clients import Clients, NoConnections
 from raftkv_bench.cluster_load.interrupts import Interrupts
 from raftkv_bench.cluster_load.phases import Command, Keys, Load, Sweep
 from raftkv_bench.cluster_load.plan import Plan, size
@@ -210,7 +210,7 @@ def _allow_files(count: int) -> None:
     """Raise this process's limit on open files to `count`, if it is lower.
 
     Raises:
-        BenchmarkFailed: The hard limit is lower.
+        NoConnections: The hard limit is lower.
     """
     if sys.platform == "win32":
         return
@@ -218,6 +218,6 @@ def _allow_files(count: int) -> None:
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY and hard < count:
-        raise BenchmarkFailed(f"the clients need {count:,} open files, but the limit is {hard:,}; lower --clients")
+        raise NoConnections(f"the clients need {count:,} open files, but the limit is {hard:,}; lower --clients")
     if soft != resource.RLIM_INFINITY and soft < count:
         resource.setrlimit(resource.RLIMIT_NOFILE, (count, hard))

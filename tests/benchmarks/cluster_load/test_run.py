@@ -263,11 +263,22 @@ def test_an_unwritable_csv_file_does_not_have_the_exit_code_of_a_loss(redis, tmp
     assert command("--server", redis.url, "--csv", tmp_path / "missing" / "rows.csv").exit_code == 2
 
 
-def test_spread_is_not_ignored_in_silence(redis, tmp_path):
-    url, measured = f"{redis.url}?spread=round-robin", results()
-    assert command("--server", url).exit_code == 2
-    own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=url, seconds=0.05)
-    assert any("spread" in warning for warning in measured.warnings)
+def test_the_load_refuses_spread_and_a_quick_run_follows_it(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        url, measured = f"raftkv://{cluster.address(cluster.wait_for_leader())}?spread=round-robin", results()
+        assert command("--server", url).exit_code == 2
+        own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=url, seconds=0.05)
+    assert any("Python client" in warning for warning in measured.warnings)
+
+
+def test_a_quick_run_measures_a_server_that_allows_few_connections(redis, tmp_path):
+    call(redis.port, b"CONFIG", b"SET", b"maxclients", b"40")
+    measured = results()
+    known = len(measured.figures)
+    own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=redis.url, seconds=0.05)
+    assert len(measured.figures) > known
+    assert any("Python client" in warning for warning in measured.warnings)
+    assert call(redis.port, b"DBSIZE") == 0
 
 
 def test_no_variable_selects_the_server(redis, monkeypatch):
