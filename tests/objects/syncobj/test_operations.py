@@ -110,7 +110,8 @@ def test_a_reader_waits_and_warns_while_no_voters_name_resolves(make, monkeypatc
     abandoned.destroy_synchronous()
     resolve.side_effect = None
     assert reader.add(sync=True, timeout=SECONDS) == 1
-    assert [node.port > 1 for node in voter.readonlyNodes] == [True]
+    [listed] = wait_until("the voter lists it", lambda: voter.readonlyNodes, SECONDS)
+    assert listed.port > 1
 
 
 @pytest.mark.parametrize("own", [None, ""], ids=["reader", "voter"])
