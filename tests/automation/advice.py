@@ -11,6 +11,10 @@ OWN_SETTINGS = r"[Tt]o keep its data, start"
 CHOOSE = r"Choose the cluster to keep|or move that directory away"
 RECOVER = r"raftkv recover|--trust-copy |trust_copy=|trustCopy="
 """The manual offers `raftkv recover` wherever a copy waits for a voter that is lost."""
+TRUST_COPY = (
+    r"old_copy_waiting: .* waits for (?:an answer from )?(.+?)(?: to confirm that \S+ still leads)?: "
+    r"start every voter.*(copy-[0-9a-f]{8})"
+)
 
 _REJOIN = r"^(?!.*refused by the other side).*To rejoin, "
 """A member that has dialed the node quotes this too."""

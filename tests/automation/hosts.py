@@ -80,12 +80,13 @@ class Host:
         """The leader in the latest status."""
         return self.status and self.status.leader
 
-    def start(self, *, restored=False):
+    def start(self, *, restored=False, trust_copy=None):
         if self.process is None:
             self.read_log()
             self.warnings, self.has_joined = [], "join" in self.settings
             self.machine.set_connected(True)
-            command = self._command({"restored": True} if restored else {})
+            once = {"restored": restored, "trust_copy": trust_copy}
+            command = self._command({key: value for key, value in once.items() if value})
             self.process = self.shell.start(self.label, self.installation, command, self.log, self.machine.namespace)
 
     def _command(self, once):
@@ -198,7 +199,7 @@ class SyncObjHost(Host):
             "clientAddress": self.client,
             "journalFile": str(self.directory.with_suffix("")),
             "initialClusterState": self.settings.get("initial_cluster_state", "new"),
-            **once,
+            **{"trustCopy" if key == "trust_copy" else key: value for key, value in once.items()},
         }
         return ["syncobj", json.dumps(arguments)]
 

@@ -27,6 +27,7 @@ class _Repair:
             (advice.NO_CONTACT, self._find_contact),
             (advice.MEMBER_COMMAND, self._change),
             (advice.RECOVER, self._recover),
+            (advice.TRUST_COPY, self._trust_copy),
         )
 
     def run(self):
@@ -51,7 +52,7 @@ class _Repair:
             self._is_done = True
             return True
         stopped = [host for host in fleet if not host.process and self._is_needed(host)]
-        if self._follow([(host, text) for host in stopped for text in host.warnings[-2:]], self._remedies[:-2]):
+        if self._follow([(host, text) for host in stopped for text in host.warnings[-2:]], self._remedies[:-3]):
             return True
         for host in stopped:
             host.settings = host.settings or {"join": self._contact().peer}
@@ -183,6 +184,15 @@ class _Repair:
         fleet.adopt(survivor)
         for one in members:
             one.start()
+        return True
+
+    def _trust_copy(self, host, found):
+        """Follow the manual if a copy keeps waiting for a voter that is lost for good, or is no member any more."""
+        awaited = [self._fleet.named(name) for name in found[1].split(", ")]
+        if not host.copy.is_old or all(one and one.copy.admitted for one in awaited):
+            return False
+        host.stop()
+        host.start(trust_copy=found[2])
         return True
 
     def _newest_entry(self, host):

@@ -34,6 +34,8 @@ SCENARIOS = {
     f"{'; kill n2; idle; restore n2 monday' * 2}; repair",
     "copy-of-a-removed-founder-is-put-back": f"{_THREE}; found n1; standby n2; start n2; until standby n2; copy n1 early; "
     "member promote n2; start n3; until voter n2 n3; member remove n1; write; revert n1 early; repair",
+    "copy-waits-for-a-former-voter": f"{_THREE}; found n1 n2 n3; copy n1 early; member remove n3; wipe n3; write; "
+    "revert n1 early; settle; repair",
     "only-voter-goes-back": "install n1; found n1; copy n1 early; backup monday; write; restore n1 monday; write; "
     "copy n1 late; write; revert n1 late; repair",
 }
