@@ -83,6 +83,16 @@ def test_variables_do_not_reflect_an_undone_transaction():
     assert rig.do(*CALL) == 1
 
 
+def test_variables_do_not_reflect_a_call_that_follows_an_aborted_script():
+    """The replay of such a batch can defer the call, which then runs again."""
+    rig = loaded(COUNTER)
+    batch = rig.batch(command("EVAL", "return ('x'):rep(9999)", 0), command(*CALL))
+    run = rig.dry_run(batch, entry_room=5_000)
+    assert [bool(record.aborted) for record in run.records] == [True, False]
+    rig.apply(batch, run.records)
+    assert rig.do(*CALL) == 1
+
+
 def test_variables_do_not_reflect_the_code_after_a_failed_call():
     rig = loaded(COUNTER)
     rig.do("SET", "k", "text")

@@ -143,6 +143,7 @@ class DryRun(Scripts):
         self._call_bytes = 0
         self._result_bytes = 0
         self._full = False
+        self._has_aborted = False
         self._calls = 0
         self._caller = _Caller(None, read_only=True)
         self.current: Eval | None = None
@@ -158,7 +159,7 @@ class DryRun(Scripts):
     @property
     def effects_room(self) -> int:
         """The most bytes that the effects may have. There is no room if replaying the records would not repeat this run."""
-        if any(record.aborted for record in self.records):  # its calls have used up IDs and budget
+        if self._has_aborted:  # its calls have used up IDs and budget
             return 0
         if self._growth_limit is not None:  # the log must not take more of a disk that is nearly full
             return 0
@@ -204,6 +205,7 @@ class DryRun(Scripts):
             self.faults.append(error)
             record, result = _aborted(script, changes, "internal error; the script had no effect")
         if record.aborted:
+            self._has_aborted = True
             self._encoded_bytes += len(_encode(record))
         self.records.append(record)
         self._elapsed_ms = int(self._interpreter.monotonic_ms() - self._started_ms)
@@ -232,6 +234,8 @@ class DryRun(Scripts):
                 script, lambda: without_shebang(libraries.source_of(changes, script.sha)), calls
             )
             changes.on_rollback(partial(interpreter.reset_library, script.sha))
+            if self._has_aborted:  # the replay may then differ and defer this call, so its variables must not last
+                interpreter.reset_library(script.sha)
             return result, False
         problem = interpreter.compile(
             script.sha, lambda: without_shebang(script.source or script_cache.source_of(changes, script.sha))
