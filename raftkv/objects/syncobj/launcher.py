@@ -11,6 +11,7 @@ import builtins
 import importlib.util
 import os
 import shutil
+import subprocess
 import sys
 import sysconfig
 import zipimport
@@ -20,6 +21,7 @@ from typing import Final
 
 from raftkv.errors import InvalidSettings
 from raftkv.objects.syncobj import hidden_modules
+from raftkv.objects.syncobj.on_pythonpath import _raftkv_path
 from raftkv.objects.syncobj.passwords import PASSWORD, PASSWORD_FILE
 
 _REDIRECT: Final = "raftkv.objects.syncobj.redirect"
@@ -70,12 +72,12 @@ def _end_of_own_arguments() -> int:
 
 def _prepare_children(redirects: bool) -> None:
     """Make new interpreters run `on_pythonpath/sitecustomize.py`, which reads the variables that are set here."""
-    own, given = str(Path(__file__).with_name("on_pythonpath")), os.environ.get("PYTHONPATH", "")
-    if given.split(os.pathsep)[0] != own:
-        os.environ["PYTHONPATH"] = own + os.pathsep + given if given else own
     os.environ["_RAFTKV_LAUNCHED"] = environment = f"{sys.hexversion} {os.path.realpath(sys.prefix)}"
     if redirects:
         os.environ["_RAFTKV_CHILDREN"] = environment
+        os.environ["PYTHONPATH"] = _raftkv_path.with_directory(os.environ)
+    else:
+        _raftkv_path.pass_on(subprocess)
 
 
 def _run(parser: argparse.ArgumentParser, program: str, is_module: bool) -> None:

@@ -53,6 +53,7 @@ if __name__ == "__main__":
     context.Process(target=report).start()
 """
 RUN = "import subprocess, sys; sys.exit(subprocess.call([sys.executable, *sys.argv[1:]]))"
+RUN_WITH_COPY = RUN.replace("subprocess, ", "os, subprocess, ").replace("]))", "], env=dict(os.environ)))")
 WHICH = "from pysyncobj import SyncObj; print(SyncObj.__module__)"
 
 
@@ -123,12 +124,14 @@ def test_a_launched_admin_client_has_the_password_of_the_environment(make, monke
     ("options", "engine", "warnings"), [([], "pysyncobj", 1), (["--children"], "raftkv", 0)], ids=["without", "with"]
 )
 @pytest.mark.parametrize(
-    "program", [["parent.py", "spawn"], ["-m", "run", "run.py", "-c", WHICH]], ids=["spawn", "run"]
+    "program",
+    [["parent.py", "spawn"], ["-m", "run", "run.py", "-c", WHICH], ["copies.py", "copies.py", "-c", WHICH]],
+    ids=["spawn", "run", "copied-environment"],
 )
 def test_a_new_interpreter_gets_raftkv_with_the_option_and_one_warning_without(
     tmp_path, options, engine, warnings, program
 ):
-    save(tmp_path, {"parent.py": PARENT, "run.py": RUN})
+    save(tmp_path, {"parent.py": PARENT, "run.py": RUN, "copies.py": RUN_WITH_COPY})
     done = launch(*options, *program, cwd=tmp_path)
     assert done.stdout.startswith(engine)
     assert len(done.stderr.splitlines()) == done.stderr.count("--children") == warnings
@@ -148,6 +151,22 @@ def test_the_option_works_whatever_a_child_imports_first(tmp_path, first):
     save(tmp_path, {"run.py": RUN})
     script = f"{first}; {WHICH}"
     assert launch("--children", "run.py", "-c", script, cwd=tmp_path).stdout.startswith("raftkv.")
+
+
+@pytest.mark.parametrize("given", [None, "/app"])
+@pytest.mark.parametrize("parents", [[], ["run.py"], ["copies.py"]], ids=["program", "child", "copied-environment"])
+def test_without_the_option_programs_see_the_users_pythonpath(tmp_path, monkeypatch, given, parents):
+    monkeypatch.setenv("PYTHONPATH", given) if given else monkeypatch.delenv("PYTHONPATH", raising=False)
+    show = "import os; print(os.environ.get('PYTHONPATH'))"
+    save(tmp_path, {"run.py": RUN, "copies.py": RUN_WITH_COPY, "show.py": show})
+    assert launch(*parents, "show.py", cwd=tmp_path).stdout == f"{given}\n"
+
+
+def test_a_default_for_pythonpath_reaches_the_child_and_so_does_the_warning(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    save(tmp_path, {"run.py": f"import os; os.environ.setdefault('PYTHONPATH', 'lib'); {RUN}", "lib/which.py": WHICH})
+    done = launch("run.py", "-m", "which", cwd=tmp_path)
+    assert (done.stdout, done.stderr.count("--children")) == ("pysyncobj.syncobj\n", 1)
 
 
 def test_a_child_with_its_own_prefix_gets_no_warning(tmp_path):

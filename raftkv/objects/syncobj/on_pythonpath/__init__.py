@@ -4,4 +4,5 @@
 
     sitecustomize.py    runs as such an interpreter starts, and takes this directory off its path again
     _raftkv_child.py    redirects `pysyncobj` there, or warns that it is the original
+    _raftkv_path.py     passes this directory on to new processes without changing `os.environ`
 """

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import sys
 
+import _raftkv_path  # type: ignore[import-not-found]  # it is beside this file, on PYTHONPATH
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -29,7 +31,7 @@ def install(redirects: bool) -> None:
 
 
 class _Finder:
-    """Waits for either package. raftkv's imports the original, and that is no reason for a warning."""
+    """Waits for either package, and for `subprocess`. raftkv's imports the original, which is no reason to warn."""
 
     def __init__(self, redirects: bool) -> None:
         self._redirects = redirects
@@ -38,7 +40,8 @@ class _Finder:
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if self._is_done or name not in (_ORIGINAL, _REPLACEMENT):
+        is_first_package = name in (_ORIGINAL, _REPLACEMENT) and not self._is_done
+        if not is_first_package and (name != "subprocess" or self._redirects):
             return None
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
             spec = finder.find_spec(name, path, target) if hasattr(finder, "find_spec") else None
@@ -67,7 +70,7 @@ class _Loader:
 
     def __init__(self, spec: ModuleSpec, finder: _Finder) -> None:
         self._spec = spec
-        self._loader = spec.loader
+        self._loader: Any = spec.loader
         self._finder = finder
 
     def __getattr__(self, name: str) -> Any:
@@ -75,4 +78,9 @@ class _Loader:
 
     def exec_module(self, module: ModuleType) -> None:
         self._spec.loader = module.__loader__ = self._loader
-        self._finder.execute(self._loader, module)
+        if module.__name__ in (_ORIGINAL, _REPLACEMENT):
+            self._finder.execute(self._loader, module)
+            return
+        self._loader.exec_module(module)
+        if hasattr(module, "Popen"):  # the program may have its own module of that name
+            _raftkv_path.pass_on(module)
