@@ -35,6 +35,8 @@ def _checked_change(fleet, verb, name, host):
     is_decidable = leader and not rules.may_happen_anyway(fleet, verb, name)
     # An empty node that the cluster has not met is a newcomer, and may join.
     is_known = host and (host.copy.ours or (host.process and row and row.pid == host.process.pid))
+    if host and not host.has_disk:  # until it is admitted, the name means its predecessor
+        is_known = host.copy.admitted
     if host and verb == "add":
         host.copy.removed = False
     code, text = _run(fleet, verb, name)

@@ -1,7 +1,8 @@
 """Makes copies of data directories and backups, and puts them back as the manual says.
 
 The manual's "What cannot be detected" lists a copy from a time when the node was the only voter, if it meets no current
-member. While other nodes have newer data, such a copy is therefore started only beside a majority.
+member. While other nodes have newer data, such a copy is therefore started only beside a majority. It also lists copies
+of all voters beside newer standbys, so one voter always keeps the newest writes.
 """
 
 import json
@@ -71,7 +72,7 @@ def put_back(fleet, host, saved):
             _put_back_beside(fleet, host, saved, majority, was_only_voter)
     elif is_own and shown["last"] == _show(fleet, host.directory).get("last"):
         _start_copy(host, saved, _record_of(fleet, host, saved, host.copy.committed))  # a move to a new disk
-    elif not was_only_voter and fleet.can_spare(host):
+    elif not was_only_voter and _has_current_voter_besides(fleet, host):
         _start_copy(host, saved, _record_of(fleet, host, saved, saved.committed))
     elif was_only_voter and is_own and saved.keys and _is_only_host(fleet, host):
         _start_copy(host, saved, _record_of(fleet, host, saved, saved.committed))
@@ -115,6 +116,10 @@ def _show(fleet, directory):
     """Return what `raftkv recover` shows of a directory, which is nothing if it has no data."""
     code, text = fleet.shell.query("raftkv", "recover", "--data-dir", str(directory), "--show", "--json")
     return json.loads(text[text.index("{") :]) if code == 0 else {}
+
+
+def _has_current_voter_besides(fleet, host):
+    return any(one is not host and one.name in fleet.view.voters for one in fleet.holders())
 
 
 def _is_only_host(fleet, host):

@@ -5,6 +5,7 @@ Logs also have outdated advice, so each remedy first checks that it still applie
 """
 
 import re
+from pathlib import Path
 
 from tests.automation import advice, commands, rules
 
@@ -20,6 +21,7 @@ class _Repair:
         self._fleet, self._is_done, self._heard = fleet, False, []
         self._remedies = (
             (advice.OWN_SETTINGS, self._correct_settings),
+            (advice.SERVE_RESTORED, self._serve_restored),
             (advice.EMPTY_THIS, self._start_empty),
             (advice.JOIN, self._join),
             (f"{advice.CHOOSE}|{advice.EMPTY_JOINER}", self._end_other_cluster),
@@ -110,6 +112,18 @@ class _Repair:
         if host.copy.ours:
             return self._restart(host, cluster=f"{host.name}={host.peer}")
         return self._start_empty(host, found)
+
+    def _serve_restored(self, host, found):
+        """End the second cluster beside which the operator's restored node refuses to serve."""
+        mark = Path(found[2])
+        if not (host.copy.ours and mark.exists()):
+            return False
+        for stranger in [one for one in self._fleet if self._fleet.is_stranger(one)]:
+            stranger.wipe()
+        self._fleet.shell.record(f"rm {mark}")
+        mark.unlink()
+        host.start()
+        return True
 
     def _start_empty(self, host, found):
         if not self._fleet.can_spare(host):

@@ -14,10 +14,12 @@ SPARES_MAJORITY = "copy-spares-majority"
 
 
 def check_exit(fleet, host):
-    """A member with data ends by itself only if it refuses its own settings."""
+    """A member with data ends by itself only if it refuses its own settings, or was restored and finds a second cluster."""
     reason = "".join(host.warnings[-1:])
     is_member = host.copy.admitted and not host.copy.may_stop and fleet.member(host.name)
-    if is_member and not re.search(advice.OWN_SETTINGS, reason):
+    found = re.search(advice.SERVE_RESTORED, reason)
+    is_beside_stranger = found and (other := fleet.named(found[1])) and not other.copy.ours
+    if is_member and not is_beside_stranger and not re.search(advice.OWN_SETTINGS, reason):
         fleet.violate(KEEPS_RUNNING, f"{host.name} has data, and has stopped: {reason}", host)
         for rival in fleet.rivals.values():
             if host in rival.majority:
@@ -61,7 +63,8 @@ def unexplained(fleet, host):
     in_order = {other.name for other in fleet.answering() if other.copy.counts and host.copy.counts}
     causes = [word for name, peer in fleet.names.items() if name not in in_order for word in (name, peer)]
     for source, text in reports.items():
-        if any(int(number) > len(can_vote) for number in re.findall(r"(\d+) of \d+ voters count", text)):
+        counts = [int(number) for number in re.findall(r"(\d+) of \d+ voters count", text)]
+        if any(count > len(can_vote) for count in (counts[-1:] if source == "the log" else counts)):
             return f"{source} at {host.name} counts voters that cannot vote: {text}"
         if any(f"start {other.name} or repair its network" in text for other in peers):
             return f"{source} at {host.name} blames the network for a node that answers: {text}"
