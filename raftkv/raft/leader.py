@@ -281,10 +281,11 @@ class Leader:
             for node in sorted(joining)
             if self.peers[node].counts and self._is_caught_up(node) and raft.may_promote(node)
         ]
-        self._catch_up_index = max(self._catch_up_index, raft.log.committed)
         if ready:
             with suppress(Busy):  # retried after the next election timeout
                 self.propose_change(Change(voters=tuple(ready)))
+        # Only now, because `propose_change` checks the learners against this index again.
+        self._catch_up_index = max(self._catch_up_index, raft.log.committed)
 
     def _advance_change(self) -> None:
         """Once the current configuration is committed, leave the joint phase, or transfer leadership if this node lost

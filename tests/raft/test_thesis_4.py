@@ -115,6 +115,18 @@ def test_4_2_1_a_new_server_learns_before_it_votes() -> None:
     assert configuration.members[3] == Member("n4", 104, "n4:1")
 
 
+def test_4_2_1_a_learner_that_is_always_a_little_behind_is_promoted() -> None:
+    """4.2.1: it must only keep up within an election timeout. On a busy cluster, a distant node never has the last entry."""
+    network = four(joined=False)
+    change(network, Change(joining=(Member("n4", 104, "n4:1"),)))
+    for _ in range(5 * ELECTION):
+        network.propose("n1", b"write")
+        network.stabilize(["n1", "n2", "n3"])
+        network.tick()
+        network.stabilize()
+    assert network["n1"].raft.configuration.voters == ("n1", "n2", "n3", "n4")
+
+
 def test_4_2_1_a_standby_stays_without_a_vote() -> None:
     """4.2.1: a learner that is to stay one is not promoted, however well it keeps up."""
     network = four()
