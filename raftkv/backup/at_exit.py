@@ -4,7 +4,7 @@ Once the main thread has ended, asyncio cannot look up names, and the libraries'
 That affects SFTP and every asynchronous file system. Nothing here imports a library into the program.
 
 The environment and fsspec's options belong to the whole program, which may have changed them: for the node's store, as
-with renewed keys, or for another store. So the child keeps the current ones only if they reach the node's backup.
+with renewed keys, or for another store. So the child goes back to the earlier ones if only they reach the backup.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ import os
 import sys
 import threading
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from msgspec import Struct
 
 from raftkv.backup.location import disconnect, locate, reported, with_brief_retries
+from raftkv.backup.transfers import OnProgress, ignore_progress
 from raftkv.backup.urls import is_s3_or_sftp, protocols_of
 from raftkv.errors import BackupError
 
@@ -49,26 +51,28 @@ class ExitSettings(Struct, frozen=True):
     earlier: str
     has_uploaded: bool
 
-    def apply(self, where: str, cluster_id: str) -> None:
-        """In the child, take the current settings, unless they lead elsewhere or only the earlier ones work. It blocks."""
-        is_current = True if self.current == self.earlier else self._finds_backup(self.current, where, cluster_id)
-        if is_current is None:
-            is_current = not self._finds_backup(self.earlier, where, cluster_id)
-        _apply(self.current if is_current else self.earlier)
+    def apply(self, where: str, cluster_id: str, on_progress: OnProgress = ignore_progress) -> None:
+        """In the child, take the current settings, unless only the earlier ones reach the backup. It blocks."""
+        reaches = partial(self._reaches_backup, where, cluster_id, on_progress)
+        goes_back = self.current != self.earlier and not reaches(self.current) and reaches(self.earlier)
+        _apply(self.earlier if goes_back else self.current)
 
-    def _finds_backup(self, settings: str, where: str, cluster_id: str) -> bool | None:
-        """Return None if the store fails. Another store may have a bucket of the same name, but lacks the node's files."""
+    def _reaches_backup(self, where: str, cluster_id: str, on_progress: OnProgress, settings: str) -> bool:
+        """Another store may have a bucket of the same name, but lacks the node's files."""
         _apply(settings)
+        found = False
         with suppress(BackupError):
             location = with_brief_retries(locate(where))
             try:
                 with reported(location, "list"):
                     if self.has_uploaded:
-                        return any(cluster_id[:8] in name for name in location.names())
-                    return location.exists() or None
+                        found = any(cluster_id[:8] in name for name in location.names())
+                    else:
+                        found = location.exists()
+                on_progress()
             finally:
                 disconnect(location)
-        return None
+        return found
 
 
 class StoreSettings:
@@ -81,6 +85,11 @@ class StoreSettings:
     def note_upload(self, settings: str) -> None:
         """Record an upload through a connection that was opened with `settings`, or by the start if they are empty."""
         self._uploaded_with = settings or self._at_start
+
+    def needs_choice(self) -> bool:
+        """Return whether the program is exiting, and its child must first find out which settings reach the backup."""
+        settings = self.for_child()
+        return settings is not None and settings.current != settings.earlier
 
     def for_child(self) -> ExitSettings | None:
         """Return what a child needs if the program is exiting."""

@@ -40,6 +40,23 @@ def test_the_last_writes_are_uploaded_while_the_interpreter_exits(tmp_path, requ
 
 
 @pytest.mark.long
+def test_after_a_change_of_settings_the_last_upload_goes_on_while_it_progresses(tmp_path, s3):
+    """The child first lists the store, and that must not use up the time for the upload."""
+    program = PROGRAM.replace(", restore_if_empty=True", "")
+    ending = """
+import os
+os.environ["UNRELATED"] = "1"
+from raftkv.continuous.worker import Worker
+Worker.progress_s = property(lambda worker: time.monotonic(), lambda worker, value: None)
+uploader.FINISH_S = 0.1
+node.client.set("state", "finished")
+"""
+    peer = f"{HOST}:{Ports.free(1).peer[0]}"
+    run_program([sys.executable, "-c", program + ending, tmp_path, peer, "s3://backups/app"])
+    assert "finished" in run("export", "s3://backups/app")
+
+
+@pytest.mark.long
 def test_the_last_upload_goes_to_the_store_of_the_earlier_ones(tmp_path, s3):
     """The other store has a bucket of the same name."""
     with running_s3() as other:

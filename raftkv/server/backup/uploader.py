@@ -42,7 +42,8 @@ from raftkv.threads import NodeThread
 TIMEOUT_S = 10.0
 """The first time limit of an upload."""
 FINISH_S = 8.0
-"""How long a stopping node retries its last upload. With `restore_if_empty`, progress restarts this time."""
+"""How long a stopping node retries its last upload. Progress restarts this time with `restore_if_empty`, and if an
+exiting program has changed its settings, because choosing among them takes more requests."""
 CHECK_EVERY_S = 10.0
 """How often a leader that uploads checks that its last pieces are still there."""
 IDLE_CHECK_EVERY_S = 60.0
@@ -191,7 +192,7 @@ class LogUploader:
 
     def _progress_s(self) -> float:
         """Return when the last upload advanced. A store that accepts the bytes and then refuses them does not count."""
-        if not self._upkeep.settings.restore_if_empty:
+        if not (self._upkeep.settings.restore_if_empty or self._schedule.store_settings.needs_choice()):
             return 0.0
         is_failing = self._failures_in_row >= _LAST_ATTEMPTS
         return max(0.0 if is_failing or self._worker is None else self._worker.progress_s, self._schedule.progress_s)
