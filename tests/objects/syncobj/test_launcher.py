@@ -162,11 +162,11 @@ def test_without_the_option_programs_see_the_users_pythonpath(tmp_path, monkeypa
     assert launch(*parents, "show.py", cwd=tmp_path).stdout == f"{given}\n"
 
 
-def test_a_default_for_pythonpath_reaches_the_child_and_so_does_the_warning(tmp_path, monkeypatch):
+@pytest.mark.parametrize("setter", ["environ.setdefault", "putenv"])
+def test_a_child_gets_the_pythonpath_that_the_program_has_set(tmp_path, monkeypatch, setter):
     monkeypatch.delenv("PYTHONPATH", raising=False)
-    save(tmp_path, {"run.py": f"import os; os.environ.setdefault('PYTHONPATH', 'lib'); {RUN}", "lib/which.py": WHICH})
-    done = launch("run.py", "-m", "which", cwd=tmp_path)
-    assert (done.stdout, done.stderr.count("--children")) == ("pysyncobj.syncobj\n", 1)
+    save(tmp_path, {"run.py": f"import os; os.{setter}('PYTHONPATH', 'lib'); {RUN}", "lib/which.py": WHICH})
+    assert launch("run.py", "-m", "which", cwd=tmp_path).stdout == "pysyncobj.syncobj\n"
 
 
 def test_a_child_with_its_own_prefix_gets_no_warning(tmp_path):

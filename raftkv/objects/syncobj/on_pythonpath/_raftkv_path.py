@@ -33,10 +33,8 @@ def pass_on(subprocess: ModuleType) -> None:
 
     @wraps(start)
     def start_with_directory(*args: Any, **options: Any) -> None:
-        environment = options.get("env")
-        if environment is None:
-            os.putenv("PYTHONPATH", with_directory(os.environ))
-        elif "_RAFTKV_LAUNCHED" in list(environment):  # `os.environb` refuses to look up a string
+        environment = options.get("env", {})
+        if (isinstance(environment, dict) or environment is os.environ) and "_RAFTKV_LAUNCHED" in environment:
             options["env"] = {**environment, "PYTHONPATH": with_directory(environment)}
         start(*args, **options)
 
