@@ -31,6 +31,10 @@ PATIENCE_TIMEOUTS: Final = 2
 SPARE_FILES: Final = 64
 
 
+class NoRoom(BenchmarkFailed):
+    """A Redis has too little free memory for the load."""
+
+
 class Observer:
     """Receives the progress of a run. This class ignores it."""
 
@@ -99,7 +103,7 @@ class _Run:
         needed_bytes = plan.redis_memory_bytes(self._keys.prefix, len(nodes))
         for node in nodes:  # at its limit, a Redis evicts other keys or refuses other clients' writes
             if node.view and node.view.free_bytes is not None and needed_bytes > node.view.free_bytes:
-                raise BenchmarkFailed(
+                raise NoRoom(
                     f"the load needs up to {size(needed_bytes)}, but {node.address} has room for "
                     f"{size(node.view.free_bytes)}; lower --keys, --value-size or --clients"
                 )

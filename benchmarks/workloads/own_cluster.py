@@ -11,7 +11,7 @@ from raftkv_bench.cluster_load.interrupts import counting_signals
 from raftkv_bench.cluster_load.nodes import RAFTKV
 from raftkv_bench.cluster_load.plan import Plan
 from raftkv_bench.cluster_load.result import Result
-from raftkv_bench.cluster_load.run import Observer, run
+from raftkv_bench.cluster_load.run import NoRoom, Observer, run
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.results import Recorder
@@ -28,8 +28,8 @@ def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float)
         try:
             _measure_with_load(recorder, server, seconds)
             return
-        except NoConnections as error:
-            reason = str(error)
+        except (NoConnections, NoRoom) as error:
+            reason = str(error).partition("; lower --")[0]  # those options belong to `bench load`
     recorder.warn(f"these figures are limited by the Python client, which was used because {reason}")
     own_cluster_client.measure(directory, recorder, server=server, seconds=seconds)
 

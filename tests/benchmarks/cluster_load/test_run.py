@@ -271,8 +271,9 @@ def test_the_load_refuses_spread_and_a_quick_run_follows_it(tmp_path):
     assert any("Python client" in warning for warning in measured.warnings)
 
 
-def test_a_quick_run_measures_a_server_that_allows_few_connections(redis, tmp_path):
-    call(redis.port, b"CONFIG", b"SET", b"maxclients", b"40")
+@pytest.mark.parametrize("limit", [(b"maxclients", b"40"), (b"maxmemory", b"4mb")], ids=["connections", "memory"])
+def test_a_quick_run_measures_a_server_with_a_low_limit(redis, tmp_path, limit):
+    call(redis.port, b"CONFIG", b"SET", *limit)
     measured = results()
     known = len(measured.figures)
     own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=redis.url, seconds=0.05)
