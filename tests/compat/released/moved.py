@@ -6,6 +6,8 @@ import sys
 
 import raftkv_cli
 from raftkv.admin.cluster import Admin
+from raftkv.server.peer_host import StartingHost
+from raftkv.server.peer_transport import PeerNetwork
 from raftkv_cli.commands import member
 
 MOVED = {
@@ -70,6 +72,19 @@ def apply_change(before, steps, **options):
     member.run_change(Admin(""), before, steps, **options)
 
 
+def _accept_callbacks_as_host():
+    """Released tests dial a node with a `PeerNetwork` of their own, and give it three callbacks instead of a host."""
+    create = PeerNetwork.__init__
+
+    def create_with_host(network, info, secret, host, *callbacks, **options):
+        if callbacks:
+            on_message, host = host, StartingHost()
+            host.on_message, host.on_connected, host.on_disconnected = on_message, *callbacks
+        create(network, info, secret, host, **options)
+
+    PeerNetwork.__init__ = create_with_host
+
+
 def provide(release, source):
     """Make the old names importable in this process. `source` is the directory with the release's packages."""
     for old, new in (MOVED_SINCE_ALL | MOVED.get(release, {})).items():
@@ -78,6 +93,7 @@ def provide(release, source):
             setattr(pkgutil.resolve_name(owner), name, pkgutil.resolve_name(new))
         else:
             sys.modules[old] = importlib.import_module(new)
+    _accept_callbacks_as_host()
     if release == "0.1.0":  # its tests start and query today's nodes with these modules of its own
         raftkv_cli.__path__.append(str(source / "cli"))
         for module in ("raftkv.loopback", "raftkv.server.stop_signals"):
