@@ -53,6 +53,11 @@ class Site:
             self.stack.enter_context(self.nodes[number])
             self.stack.callback(self.nodes[number].kill)
 
+    def await_first_start(self, *numbers):
+        """`shard add` waits only briefly for new nodes, and a busy machine can spend that time on starting Python."""
+        logs = [Path(f"n{number}.log") for number in numbers]
+        wait_until("the new nodes", lambda: all("node_listening" in log.read_text() for log in logs), DEADLINE_S)
+
     def voters(self):
         """Return the voters that count in each group."""
         with suppress(AssertionError):
@@ -113,6 +118,7 @@ def test_a_secure_cluster_grows_to_three_groups_under_writes_and_is_restored(tmp
                 for shift in 0, 3:
                     site.run(INIT, shift)
                     site.start(4 + shift, 5 + shift, 6 + shift)
+                    site.await_first_start(4 + shift, 5 + shift, 6 + shift)
                     site.run(f"{ADD} --pause 60", shift, typed="y\n")  # the machine may be busy
                     wait_until("health", site.voters, DEADLINE_S)
                     site.run(HEALTH)
