@@ -98,9 +98,11 @@ def check(setting: Setting, value: object, written: object) -> None:
     elif isinstance(kind, click.Path):
         expect(isinstance(written, str) and value == _FILE.parent / written, "a path is not beside its file")
         expect(_NO_PATH_HAS_IT not in as_text(value), "it is no path")
+    elif isinstance(kind, click.Choice):
+        expect(value in kind.choices, "it is no choice")
+        expect(isinstance(written, str) and value == written.casefold(), "it is another choice")
     else:
         expect(value == written and isinstance(value, str), "it is something else")
-        expect(not isinstance(kind, click.Choice) or value in kind.choices, "it is no choice")
 
 
 def seeds() -> list[bytes]:
