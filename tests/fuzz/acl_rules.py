@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import dropwhile
+
+from msgspec.structs import replace
+
 from raftkv.kv.acl import rules
 from raftkv.kv.acl.check import denial
 from raftkv.kv.acl.redaction import redacted
-from raftkv.kv.acl.users import User
+from raftkv.kv.acl.users import ALL_COMMANDS, Selector, User
 from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import CommandError
 from tests.fuzz.checks import expect
@@ -22,8 +26,18 @@ def run(data: bytes) -> None:
     except CommandError:
         return
     again = rules.apply(User(b"u"), rules.parse(rules.describe(user).split(b" ")[2:], SPECS))
-    expect(rules.describe(again) == rules.describe(user), f"{first!r} does not survive being described")
+    expected = replace(user, selectors=tuple(map(without_redundant_rules, user.selectors)))
+    expect(rules.describe(again) == rules.describe(expected), f"{first!r} does not survive being described")
     expect(denial(user, request) == denial(again, request), "a described user has other permissions")
+
+
+def without_redundant_rules(selector: Selector) -> Selector:
+    """Drop the grants right after `+@all`, or the denials right after `-@all`.
+
+    A repeated rule moves to the end, which can leave them there: `+@all -get +set -get` becomes `+@all +set -get`.
+    """
+    start, sign = (ALL_COMMANDS, b"+") if selector.commands[:1] == ALL_COMMANDS else ((), b"-")
+    return replace(selector, commands=(*start, *dropwhile(lambda rule: rule.startswith(sign), selector.commands)))
 
 
 def seeds() -> list[bytes]:
