@@ -78,10 +78,11 @@ def fuzz(name: str, seconds: int, covered: bool) -> int:
         engine.by_coverage(target, seconds, findings, BUILD / "found" / name)
         return 0
     say(f"{name}: atheris is not used, so inputs are made by changes to the corpus")
+    inputs = engine.corpus(target) or target.seeds()
+    for data in inputs:  # pay the costs of a first call now, so that they do not count towards a random input's limits
+        target.run(data)
     rng = Random(SystemRandom().getrandbits(64))
-    count, broken = engine.by_mutation(
-        target, engine.corpus(target) or target.seeds(), rng, engine.for_seconds(seconds)
-    )
+    count, broken = engine.by_mutation(target, inputs, rng, engine.for_seconds(seconds))
     say(f"{name}: {count} inputs in {seconds} s")
     if broken is None:
         return 0

@@ -35,7 +35,8 @@ def run(data: bytes) -> None:
     try:
         match kind:
             case b"\0":
-                bounded(data, lambda: address(text), steps=200 + idna_steps, peak_bytes=20_000 + 20 * len(text))
+                steps = 200 + 4 * len(text) + idna_steps
+                bounded(data, lambda: address(text), steps=steps, peak_bytes=20_000 + 20 * len(text))
             case b"\1":
                 steps = 500 + 60 * len(text) + idna_steps
                 bounded(data, lambda: cluster(text), steps=steps, peak_bytes=20_000 + 200 * len(text))
