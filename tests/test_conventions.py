@@ -78,7 +78,6 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/objects/syncobj/launcher.py": "it finds and reads the script that it runs",
     "raftkv/objects/syncobj/hidden_modules.py": "it takes the paths of modules apart",
-    "raftkv/objects/syncobj/on_pythonpath/_raftkv_path.py": "it sets an environment variable",
     "raftkv/objects/syncobj/on_pythonpath/sitecustomize.py": "it compares the entries of sys.path",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",

@@ -121,20 +121,46 @@ def test_a_launched_admin_client_has_the_password_of_the_environment(make, monke
 
 
 @pytest.mark.parametrize(
-    ("options", "engine", "warnings"), [([], "pysyncobj", 1), (["--children"], "raftkv", 0)], ids=["without", "with"]
+    ("options", "engine"), [([], "pysyncobj"), (["--children"], "raftkv")], ids=["without", "with"]
 )
 @pytest.mark.parametrize(
     "program",
     [["parent.py", "spawn"], ["-m", "run", "run.py", "-c", WHICH], ["copies.py", "copies.py", "-c", WHICH]],
     ids=["spawn", "run", "copied-environment"],
 )
-def test_a_new_interpreter_gets_raftkv_with_the_option_and_one_warning_without(
-    tmp_path, options, engine, warnings, program
-):
+def test_a_new_interpreter_gets_raftkv_only_with_the_option_and_prints_no_warning(tmp_path, options, engine, program):
+    """A warning would mix with the output of a child such as `syncobj_admin`, which its parent may parse."""
     save(tmp_path, {"parent.py": PARENT, "run.py": RUN, "copies.py": RUN_WITH_COPY})
     done = launch(*options, *program, cwd=tmp_path)
-    assert done.stdout.startswith(engine)
+    assert (done.stdout.partition(".")[0], done.stderr) == (engine, "")
+
+
+@pytest.mark.parametrize(
+    ("command", "warnings"),
+    [
+        ("uvicorn app:app --reload", 1),
+        ("-m uvicorn app:app --workers=4", 1),
+        ("manage.py runserver", 1),
+        ("uvicorn app:app --workers 1", 0),
+        ("manage.py runserver --noreload", 0),
+        ("manage.py --reload", 0),
+        ("--children uvicorn app:app --reload", 0),
+    ],
+)
+def test_the_launcher_warns_of_arguments_that_start_new_interpreters(tmp_path, command, warnings):
+    save(tmp_path, dict.fromkeys(["uvicorn", "uvicorn.py", "manage.py", "django.py"], "print('ran')"))
+    done = launch(*command.split(), cwd=tmp_path)
+    assert done.stdout == "ran\n"
     assert len(done.stderr.splitlines()) == done.stderr.count("--children") == warnings
+
+
+@pytest.mark.parametrize("start", ["os.system('env')", "subprocess.run('env', env=dict(os.environ))"])
+def test_without_the_option_other_children_have_their_usual_environment(tmp_path, monkeypatch, start):
+    """A shell script may rely on `${PYTHONPATH:-lib}`."""
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    save(tmp_path, {"show.py": f"import os, subprocess; {start}"})
+    usual = run_program([sys.executable, "show.py"], cwd=tmp_path).stdout
+    assert set(launch("show.py", cwd=tmp_path).stdout.splitlines()) == set(usual.splitlines())
 
 
 @pytest.mark.sample(2)
@@ -169,7 +195,7 @@ def test_a_child_gets_the_pythonpath_that_the_program_has_set(tmp_path, monkeypa
     assert launch("run.py", "-m", "which", cwd=tmp_path).stdout == "pysyncobj.syncobj\n"
 
 
-def test_a_child_with_its_own_prefix_gets_no_warning(tmp_path):
+def test_a_child_with_its_own_prefix_gets_raftkv(tmp_path):
     save(tmp_path, {"run.py": RUN, "which.py": WHICH})
     done = launch("run.py", *LAUNCHER[1:], "which.py", cwd=tmp_path)
     assert (done.stdout.partition(".")[0], done.stderr) == ("raftkv", "")
