@@ -20,6 +20,7 @@ COMMITS = {
     "0.8.0": "09c1ba23",
     "0.9.0": "d3f578b5",
     "0.10.0": "f02efab4",
+    "0.11.0": "0ae968dc",
 }
 MACHINE_VERSIONS = {
     "0.1.0": 1,
@@ -33,6 +34,7 @@ MACHINE_VERSIONS = {
     "0.8.0": 7,
     "0.9.0": 8,
     "0.10.0": 8,
+    "0.11.0": 8,
 }
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
