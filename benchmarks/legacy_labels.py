@@ -28,6 +28,8 @@ SCENARIOS: Final = {
         "Load of etcdctl check perf, which caps etcd at 15,000 writes/s"
     ),
 }
+OWN_CLUSTER_SCENARIO: Final = "SET and GET, Python client"
+"""The scenario of `bench quick --server` in JSON and in file names, whichever client has sent the load."""
 SYSTEMS: Final = {"sketch": "baseline", "nothing": "null", "the other": "other version"}
 UNITS: Final = {"processors": "cores", "checkpoints": "compactions"}
 
@@ -109,6 +111,11 @@ def current_name(name: str) -> str:
     for pattern, replacement in _NAME_RULES.items():
         name = re.sub(pattern, replacement, name)
     return name
+
+
+def shown(text: str) -> str:
+    """Return a scenario's title, or a line that contains one, as people should read it."""
+    return text.replace(OWN_CLUSTER_SCENARIO, "SET and GET")
 
 
 def titles_of(scenario: str) -> list[str]:
