@@ -12,17 +12,18 @@ import selectors
 import time
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 from typing import Final
 
 import hiredis
 
 from raftkv.client.url import Address
+from raftkv.text.terminal import printable
 from raftkv_bench.cluster_load.nodes import code, connect
 from raftkv_bench.cluster_load.phases import Phase, Request
 from raftkv_bench.cluster_load.routing import SILENT_S, Node, Routing
 from raftkv_bench.loads.connection import Connection
 from raftkv_bench.polling import BenchmarkFailed
+from raftkv_bench.resp import encode
 
 TICK_S: Final = 0.01
 """The interval between checks of the routes and timeouts. A client pauses until the next one after an error."""
@@ -33,10 +34,12 @@ FORMER_LEADER_S: Final = 1.0
 RECONNECT_S: Final = 0.05
 OPENING_THREADS: Final = 8
 REFUSALS: Final = frozenset({
-    "ASK", "BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "NOAUTH", "NOPERM", "NOREPLICAS", "OOM",
+    "BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "NOAUTH", "NOPERM", "NOREPLICAS", "OOM",
     "OVERLOADED", "READONLY", "TRYAGAIN",
 })  # fmt: skip
 """The errors after which a write is known to have had no effect."""
+_ASKING: Final = Request(0, 0, encode(b"ASKING"), 0.0, None)
+"""Precedes a request that follows an ASK redirect. It belongs to no phase."""
 
 
 class NoConnections(BenchmarkFailed):
@@ -60,6 +63,7 @@ class _Link:
         self.requests: deque[Request] = deque()
         self.active_at = 0.0
         self.is_blocked = False
+        self.asking_error = ""
 
 
 class Clients:
@@ -154,12 +158,15 @@ class Clients:
     def _send(self, client: _Client, batch: list[Request], now: float) -> None:
         targets, used = self._routing.targets, []
         for request in batch:
-            node = targets[request.slot]
+            node = targets[request.slot] if request.importer is None else self._routing.use(request.importer)
             if node is None or (link := client.links.get(node)) is None:
                 self._unsent.append((client, request))
                 if node is not None:
                     self._start_opening(client, node, now)
                 continue
+            if request.importer is not None:
+                link.requests.append(_ASKING)
+                link.connection.unsent += _ASKING.data
             link.requests.append(request)
             link.connection.unsent += request.data
             if link not in used:
@@ -193,16 +200,30 @@ class Clients:
         client = link.client
         for reply in replies:
             request = link.requests.popleft()
-            if not isinstance(reply, hiredis.ReplyError):
+            if request is _ASKING:
+                link.asking_error = str(reply) if isinstance(reply, hiredis.ReplyError) else ""
+            elif not isinstance(reply, hiredis.ReplyError):
                 self._phase.succeed(request, reply, now)
                 self._end(client)
-            elif code(reply) == "MOVED":
-                request.redirect = str(reply)
-                self._unsent.append((client, request))
-                with suppress(ValueError):
-                    self._routing.redirect(request.slot, Address.of(request.redirect.rpartition(" ")[2]))
-            else:
+            elif code(reply) not in ("MOVED", "ASK"):
                 self._fail(client, request, str(reply), code(reply) in REFUSALS)
+            elif request.importer is not None and link.asking_error:
+                self._fail(client, request, link.asking_error, True)
+            else:
+                self._redirect(link, request, reply)
+
+    def _redirect(self, link: _Link, request: Request, reply: hiredis.ReplyError) -> None:
+        """Send `request` again at the next tick. MOVED changes the slot's route, and ASK only that of this request."""
+        request.redirect, request.importer = str(reply), None
+        self._unsent.append((link.client, request))
+        named = request.redirect.rpartition(" ")[2]
+        host, _, port = named.rpartition(":")
+        if port.isdecimal() and len(port) <= 5 and 0 < int(port) < 65536:
+            address = Address(printable(host.strip("[]")) or link.node.address.host, int(port))  # no host: the same one
+            if code(reply) == "ASK":
+                request.importer = address
+            else:
+                self._routing.redirect(request.slot, address)
 
     def _end(self, client: _Client) -> None:
         client.waiting -= 1
@@ -220,7 +241,8 @@ class Clients:
         link.connection.socket.close()
         del link.client.links[link.node]
         while link.requests:
-            self._fail(link.client, link.requests.popleft(), reason, False)
+            if (request := link.requests.popleft()) is not _ASKING:
+                self._fail(link.client, request, reason, False)
 
     def _abandon(self) -> None:
         for link in self._links():

@@ -20,11 +20,23 @@ class Interrupts:
     def __init__(self) -> None:
         self.count = 0
         self._last_at = -math.inf
+        self._is_raising = False
 
     def add(self, *_: object) -> None:
         """Count an interrupt."""
         if (now := time.monotonic()) - self._last_at > SAME_SIGNAL_S:
             self.count, self._last_at = self.count + 1, now
+        if self._is_raising:
+            raise KeyboardInterrupt
+
+    @contextmanager
+    def raising(self) -> Iterator[None]:
+        """Within the block, an interrupt also raises KeyboardInterrupt, which ends a wait for input."""
+        self._is_raising = True
+        try:
+            yield
+        finally:
+            self._is_raising = False
 
 
 @contextmanager

@@ -57,11 +57,12 @@ class Ledger:
         checked: How many of them were seen again, or found to be lost.
         lost: How many of them were lost. If writes to a key overlapped or had no reply, the number is an estimate, but
             it is positive only if there was a loss.
+        vanished: How many of the lost writes were found by a missing key, which eviction would also explain.
         undecided: Unexpected versions that may be among those that `MAX_UNSEEN` made the ledger discard.
     """
 
     def __init__(self, keys: int) -> None:
-        self.acknowledged = self.checked = self.lost = self.undecided = 0
+        self.acknowledged = self.checked = self.lost = self.vanished = self.undecided = 0
         self._serials, self._floors, self._surviving, self._newest, self._newest_at = (
             array("Q", [0]) * keys for _ in range(5)
         )
@@ -110,7 +111,9 @@ class Ledger:
         self.refuse(write)
         key = write.key
         if write.serial > self._missed_at.get(key, 0):  # overlapping writes find the same loss
-            self._lose(key, self._surviving[key])
+            self._lose(key, ABSENT, self._surviving[key])
+            if self._newest[key] not in (_NONE, ABSENT):  # an overlapping write may have replaced it before that
+                self._keep(key, self._newest[key], self._newest_at[key])
             self._newest[key] = ABSENT
             self._newest_at[key] = self._missed_at[key] = self._serials[key]
 
@@ -132,13 +135,15 @@ class Ledger:
             self._discarded[key] -= 1
             self.undecided += 1
         elif acknowledged_at is None or acknowledged_at < floor:
-            self._lose(key, surviving - (version >> _SERIAL_BITS))
+            self._lose(key, version, surviving - (version >> _SERIAL_BITS))
         elif acknowledged_at != _NEVER and version != ABSENT:
             self.checked += 1
 
-    def _lose(self, key: int, count: int) -> None:
+    def _lose(self, key: int, found: int, count: int) -> None:
         count = max(1, count)
         self.lost += count
+        if found == ABSENT:
+            self.vanished += count
         self.checked += 1  # the earlier ones were counted when they were replaced
         self._surviving[key] = max(0, self._surviving[key] - count)
 

@@ -13,6 +13,9 @@ from collections.abc import Callable
 from itertools import accumulate
 from typing import Final, Literal
 
+from raftkv.client.retry import is_lack_of_space
+from raftkv.client.url import Address
+from raftkv.errors import ReplyError
 from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv_bench.cluster_load.interrupts import Interrupts
 from raftkv_bench.cluster_load.ledger import ABSENT, FOREIGN, Ledger, Write
@@ -25,18 +28,26 @@ SWEEP_CLIENTS: Final = 8
 SWEEP_BATCH: Final = 64
 SWEEP_BATCH_BYTES: Final = 1 << 18
 _PERMANENT: Final = ("ERR", "NOPERM", "OOM", "WRONGTYPE")
+_UNREAD: Final = FOREIGN + 1
 Command = Literal["SET", "GET", "DEL"]
 
 
 class Request:
-    """An encoded request. `began` is when it was due, and `redirect` is its latest MOVED reply."""
+    """An encoded request.
 
-    __slots__ = ("began", "data", "key", "redirect", "slot", "wait", "write")
+    Attributes:
+        began: When it was due.
+        redirect: Its latest MOVED or ASK reply.
+        importer: The node that an ASK reply has named, which is importing the slot.
+    """
+
+    __slots__ = ("began", "data", "importer", "key", "redirect", "slot", "wait", "write")
     wait: Wait
 
     def __init__(self, key: int, slot: int, data: bytes, began: float, write: Write | None) -> None:
         self.key, self.slot, self.data, self.began, self.write = key, slot, data, began, write
         self.redirect = ""
+        self.importer: Address | None = None
 
 
 class Keys:
@@ -58,6 +69,7 @@ class Keys:
         self._value_bytes = plan.value_bytes
         self._value = random.randbytes(plan.value_bytes)
         self._padding = self._value[MIN_VALUE_BYTES:]
+        self._final = array("Q", [_UNREAD]) * (plan.keys if plan.check else 0)
 
     def request(self, command: Command, key: int, began: float) -> Request:
         """Return a request for the key with the number `key`."""
@@ -94,9 +106,15 @@ class Keys:
         return True
 
     def read_back(self, key: int, reply: object) -> None:
-        """Record the final value of a key."""
+        """Record the final value of a key. A later call for the same key overrides this one."""
         if self._is_checked:
-            self.ledger.read_back(key, self._version(reply))
+            self._final[key] = self._version(reply)
+
+    def check_final_values(self) -> None:
+        """Report the values that were read back to the ledger. Call this once."""
+        for key, version in enumerate(self._final):
+            if version != _UNREAD:
+                self.ledger.read_back(key, version)
 
     def fail(self, request: Request, is_definite: bool) -> None:
         """Record that `request` has failed."""
@@ -142,7 +160,8 @@ class Sweep(Phase):
     """Sends `command` for each of the first `count` keys, until it succeeds.
 
     After `patience_s` without a success, it tries each remaining key only once, which serves the groups that still
-    work. After twice that time it ends. A sweep of SET ends as soon as it gives up one key.
+    work. After twice that time it ends. A sweep of SET ends as soon as it gives up one key, which it does at the first
+    refusal for lack of space: until its keys are deleted, the other clients' writes are refused too.
 
     Attributes:
         started: The number of keys for which a request was made.
@@ -184,9 +203,10 @@ class Sweep(Phase):
 
     def fail(self, request: Request, reason: str, is_definite: bool) -> None:
         self._keys.fail(request, is_definite)
-        if not (self.is_aborted and self.problem):
+        if not ((self.is_aborted or self._has_ended) and self.problem):
             self.problem = reason
-        if self.waits_for_leader and not reason.startswith(_PERMANENT):
+        is_full = self._command == "SET" and is_lack_of_space(ReplyError(reason))
+        if self.waits_for_leader and not (is_full or reason.startswith(_PERMANENT)):
             self._retries.append(request.key)
         elif self._command == "SET":
             self._has_ended = True
@@ -211,14 +231,22 @@ class Load(Phase):
 
     Args:
         groups: The group of each slot.
+        proven_lost: Given the time, returns how many writes are known to be lost.
     """
 
     def __init__(
-        self, plan: Plan, keys: Keys, timeline: Timeline, groups: list[int], timeout_s: float, interrupts: Interrupts
+        self,
+        plan: Plan,
+        keys: Keys,
+        timeline: Timeline,
+        groups: list[int],
+        timeout_s: float,
+        interrupts: Interrupts,
+        proven_lost: Callable[[float], int],
     ) -> None:
         self.clients = plan.clients
         self._plan, self._keys, self._timeline, self._groups = plan, keys, timeline, groups
-        self._timeout_s, self._interrupts = timeout_s, interrupts
+        self._timeout_s, self._interrupts, self._proven_lost = timeout_s, interrupts, proven_lost
         self._reads = plan.reads_percent / 100
         self._weights = None
         if plan.distribution == "zipfian":
@@ -263,7 +291,7 @@ class Load(Phase):
 
     def tick(self, now: float) -> None:
         timeline = self._timeline
-        timeline.tick(now, self._keys.ledger.lost)
+        timeline.tick(now, self._proven_lost(now))
         if self._interrupts.count:
             timeline.end = min(timeline.end, now)
             self.is_aborted = self._interrupts.count > 1

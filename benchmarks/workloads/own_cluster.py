@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 from raftkv.client.url import parse_url
@@ -11,6 +12,7 @@ from raftkv_bench.cluster_load.interrupts import counting_signals
 from raftkv_bench.cluster_load.nodes import RAFTKV
 from raftkv_bench.cluster_load.plan import Plan
 from raftkv_bench.cluster_load.result import Result
+from raftkv_bench.cluster_load.routing import NoRoute
 from raftkv_bench.cluster_load.run import NoRoom, Observer, run
 from raftkv_bench.loads.closed_loop import VALUE_BYTES, Load, Measured
 from raftkv_bench.polling import BenchmarkFailed
@@ -21,6 +23,17 @@ from raftkv_bench.workloads.throughput import record_measured
 KEYS = 1_000
 
 
+class _Warner(Observer):
+    """Shows a warning before the first write, and keeps it for the report."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+
+    def on_risk(self, warning: str) -> None:
+        if self._recorder.warn(warning):
+            print(f"warning: {warning}", file=sys.stderr, flush=True)
+
+
 def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float) -> None:
     """Measure SET and GET at `server`. Each load deletes its keys, also after an error or an interrupt."""
     reason = "the URL has spread"
@@ -28,7 +41,7 @@ def measure(directory: Path, recorder: Recorder, *, server: str, seconds: float)
         try:
             _measure_with_load(recorder, server, seconds)
             return
-        except (NoConnections, NoRoom) as error:
+        except (NoConnections, NoRoom, NoRoute) as error:
             reason = str(error).partition("; lower --")[0]  # those options belong to `bench load`
     recorder.warn(f"these figures are limited by the Python client, which was used because {reason}")
     own_cluster_client.measure(directory, recorder, server=server, seconds=seconds)
@@ -39,7 +52,7 @@ def _measure_with_load(recorder: Recorder, server: str, seconds: float) -> None:
     results = []
     for load in (Load(operation, count, seconds) for count in (1, 64) for operation in ("SET", "GET")):
         recorder.set_status(load.label)
-        result = _run(server, load)
+        result = _run(server, load, _Warner(recorder))
         if result.keys_left:
             raise BenchmarkFailed(f"the keys {result.prefix}* may remain")
         if result.p50_ms is None or result.p99_ms is None:
@@ -55,7 +68,7 @@ def _measure_with_load(recorder: Recorder, server: str, seconds: float) -> None:
         record_measured(recorder, load.operation, measured, load.clients, "clients")
 
 
-def _run(server: str, load: Load) -> Result:
+def _run(server: str, load: Load, observer: Observer) -> Result:
     reads_percent = 100 if load.operation == "GET" else 0
     plan = Plan(
         clients=load.clients,
@@ -67,7 +80,7 @@ def _run(server: str, load: Load) -> Result:
     )
     with counting_signals() as interrupts:
         try:
-            return run(parse_url(server), plan, Observer(), interrupts, always_xx=True)
+            return run(parse_url(server), plan, observer, interrupts, always_xx=True)
         finally:
             if interrupts.count:
                 raise KeyboardInterrupt

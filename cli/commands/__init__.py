@@ -25,6 +25,7 @@
     import_state  `import`, and `import pysyncobj`
     bench         `bench`, from the package raftkv_bench
     bench_load    `bench load`
+    bench_output  its streams and files
     completion    `completion`
     demo          `demo`
 """

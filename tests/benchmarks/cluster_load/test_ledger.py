@@ -53,6 +53,23 @@ def test_a_vanished_key_is_one_loss_and_is_created_again():
     assert (write.creates, ledger.lost) == (True, 3)
 
 
+def test_a_key_that_vanishes_between_overlapping_writes_shows_no_older_version():
+    """The reply to the later write comes first. An eviction must explain all that is missing."""
+    ledger = Ledger(1)
+    first = written(ledger, ABSENT)
+    before, after = ledger.begin(0), ledger.begin(0)
+    ledger.miss(after)
+    ledger.acknowledge(before, first)
+    ledger.read_back(0, ABSENT)
+    assert ledger.lost == ledger.vanished > 0
+
+
+def test_evictions_in_any_order_show_no_older_version():
+    ledgers = [history(seed, failures=0.1, drops=0, evictions=0.05)[0] for seed in range(40)]
+    assert [ledger.lost for ledger in ledgers] == [ledger.vanished for ledger in ledgers]
+    assert any(ledger.vanished for ledger in ledgers)
+
+
 def test_a_write_without_a_reply_may_take_effect_late():
     ledger = Ledger(1)
     first = written(ledger, ABSENT)
@@ -83,7 +100,7 @@ def test_unanswered_writes_take_bounded_memory_and_cause_no_false_alarm(monkeypa
     assert (ledger.lost, ledger.undecided) == (0, 1)
 
 
-def history(seed, *, failures, drops):
+def history(seed, *, failures, drops, evictions=0):
     """Run overlapping writes on a model, with replies in any order. Return the ledger and the number of lost writes."""
     random, keys = Random(seed), 1 + seed % 3
     ledger, values, dropped = Ledger(keys), [ABSENT] * keys, 0
@@ -98,14 +115,23 @@ def history(seed, *, failures, drops):
                 (ledger.abandon if (is_late := random.random() < 0.7) else ledger.refuse)(write)
                 late += [write] * is_late
                 continue
+            if evictions and random.random() < evictions:
+                values[write.key] = ABSENT
             replies.append((write, values[write.key]))
+            if values[write.key] == ABSENT and not write.creates:
+                continue
             if values[write.key] != ABSENT and random.random() < drops:
                 dropped += 1
             else:
                 values[write.key] = write.version
         elif action < 0.9 and replies:
             write, replaced = replies.pop(random.randrange(len(replies)))
-            ledger.abandon(write) if random.random() < failures else ledger.acknowledge(write, replaced)
+            if random.random() < failures:
+                ledger.abandon(write)
+            elif replaced == ABSENT and not write.creates:
+                ledger.miss(write)
+            else:
+                ledger.acknowledge(write, replaced)
         elif action > 0.97 and late:
             write = late.pop(random.randrange(len(late)))
             values[write.key] = write.version

@@ -1,4 +1,4 @@
-"""Tests of whole runs against real servers. A test injects its fault from the observer, and then ends the load."""
+"""Tests of whole runs against real servers."""
 
 import csv
 import json
@@ -6,23 +6,23 @@ import re
 import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
-from click.testing import CliRunner
 
-from raftkv.client.url import parse_url
+from raftkv.client.url import Address
+from raftkv.replica.disk_space import FOLLOWERS_FULL
 from raftkv_bench.cluster_load import text
-from raftkv_bench.cluster_load.interrupts import Interrupts
-from raftkv_bench.cluster_load.phases import Load
+from raftkv_bench.cluster_load.phases import Keys, Load, Sweep
 from raftkv_bench.cluster_load.plan import Plan
-from raftkv_bench.cluster_load.run import Observer, run
+from raftkv_bench.cluster_load.routing import NoRoute
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import ask, call
 from raftkv_bench.results import Recorder
 from raftkv_bench.workloads import own_cluster
 from raftkv_cli.commands import bench_load
-from raftkv_cli.main import main
+from tests.benchmarks.cluster_load.servers import tunnel
+from tests.benchmarks.cluster_load.steps import command, nothing, run_steps
 from tests.benchmarks.sample_results import results
 from tests.client.conftest import Redis
 from tests.e2e.cluster import Cluster
@@ -41,35 +41,9 @@ def redis(tmp_path):
     server.stop()
 
 
-class Steps(Observer):
-    """Runs one step after each second with successful requests, and interrupts the load after the last."""
-
-    def __init__(self, *steps):
-        self.steps, self.interrupts = list(steps), Interrupts()
-
-    def on_second(self, row):
-        if self.steps and row.rate:
-            self.steps.pop(0)()
-            self.interrupts.count = int(not self.steps)
-
-
-def run_steps(url, *steps, timeout_s=DEADLINE_SECONDS, **options):
-    observer = Steps(*steps)
-    plan = Plan(**{"clients": 4, "keys": 20, "duration_s": DEADLINE_SECONDS} | options)
-    return run(parse_url(url, timeout_s=timeout_s), plan, observer, observer.interrupts)
-
-
-def nothing():
-    pass
-
-
 def restart(redis):
     redis.stop()
     redis.start()
-
-
-def command(*arguments):
-    return CliRunner().invoke(main, ["bench", "load", *map(str, arguments)])
 
 
 def test_a_redis_that_restarts_from_an_older_dump_is_caught(redis):
@@ -142,6 +116,32 @@ def test_the_load_follows_a_split(tmp_path):
         assert (result.verdict, result.keys_left) == ("ok", 0)
         assert [change.leader for change in result.leader_changes] == [cluster.address(standbys[0])]
         assert [cluster.call(name, "KEYS", "raftkv-bench:*") for name in cluster.names] == [[], []]
+
+
+def test_a_sharded_cluster_is_loaded_through_tunnels(tmp_path):
+    """The slot map names none of the given addresses. A group without a tunnel is named, and a quick run still works."""
+    with ShardedCluster(tmp_path) as cluster, ExitStack() as stack:
+        cluster.enable()
+        cluster.split(cluster.add_standbys())
+        first, second = (stack.enter_context(tunnel(Address.of(cluster.address(name)))) for name in cluster.names)
+        result = run_steps(f"raftkv://{first},{second}", duration_s=0.1, keys=50)
+        assert (result.verdict, result.errors, result.keys_left) == ("ok", 0, 0)
+        with pytest.raises(NoRoute, match=cluster.address("n2")):
+            run_steps(f"raftkv://{first}?discover=no", timeout_s=1.0)
+        measured, url = results(), f"raftkv://{first}?timeout=2"
+        known = len(measured.figures)
+        own_cluster.measure(tmp_path, Recorder(measured, "own", "raftkv", print), server=url, seconds=0.05)
+        assert len(measured.figures) > known
+
+
+def test_the_filling_ends_at_the_first_refusal_for_a_quota():
+    plan = Plan(keys=1000)
+    fill = Sweep("SET", Keys(plan, 0, "p:"), plan.keys, plan, 10.0, lambda: False)
+    first, second, *_ = fill.take(0.0)
+    fill.fail(first, "CLUSTERDOWN there is no leader", True)
+    assert fill.take(0.0)[0].key == first.key
+    fill.fail(second, f"CLUSTERDOWN {FOLLOWERS_FULL}", True)
+    assert fill.take(0.0) == []
 
 
 def test_the_command_writes_its_files_and_touches_no_other_key(redis, tmp_path):

@@ -15,7 +15,7 @@ def started(**options):
     """Return a load that began at time 0, and its timeline."""
     plan = Plan(**options)
     timeline = Timeline(plan.duration_s, lambda row: None)
-    load = Load(plan, Keys(plan, 0, "p:"), timeline, [0] * 16384, 5.0, Interrupts())
+    load = Load(plan, Keys(plan, 0, "p:"), timeline, [0] * 16384, 5.0, Interrupts(), lambda now: 0)
     load.tick(0.0)
     return load, timeline
 
