@@ -8,6 +8,7 @@ Invariants:
 - Every action is undone after its duration, or at the latest by `Nemesis.heal`.
 - At most a minority of the nodes lack their state store or a log entry. At that limit, one of them must recover before
   another node is damaged. At most one log is corrupt at a time.
+- One member is removed or replaced at a time. It counts as damaged until it votes again.
 - A node with an active process fault is not the target of another one, except when all nodes are killed.
 - Every action is counted, including those that found no target; `skipped` gives the reason where one is known.
 
@@ -32,6 +33,7 @@ from raftkv.errors import ReplyError, StorageError
 from raftkv.testing.fault_proxy import Impairment, Links, Pair
 from raftkv_cli.chaos.checker import InjectedCorruption
 from raftkv_cli.chaos.disk_full import SmallDisk
+from raftkv_cli.chaos.membership import MemberChange, Removal, Replacement
 from raftkv_cli.chaos.nodes import Members
 
 POLL_SECONDS = 0.05
@@ -41,6 +43,7 @@ TARGET_SECONDS = 5.0
 """How long an action waits for a target, such as a leader during an election, before it is skipped."""
 RESET_COUNT = 10
 MAX_LEFT_BYTES = 4 << 20
+FAULTS_PER_CHANGE = 4
 
 
 class Kind(enum.StrEnum):
@@ -68,11 +71,21 @@ class Kind(enum.StrEnum):
     FAIL_FSYNC = "fail fsync"
 
 
+class Change(enum.StrEnum):
+    """The kinds of membership change. They are not in `Kind`, which would change the faults of every seed."""
+
+    REMOVE_AND_ADD = "remove and add member"
+    WIPE_AND_REPLACE = "wipe and replace member"
+
+
+Fault = Kind | Change
+
+
 class Action(Struct, frozen=True):
     """One fault to inject. `choice` seeds the choice of target. It is undone after `hold_s`; the next follows after
     `pause_s`."""
 
-    kind: Kind
+    kind: Fault
     choice: int
     hold_s: float
     pause_s: float
@@ -90,6 +103,16 @@ def draw(seed: int, kinds: Iterable[Kind] = Kind) -> Iterator[Action]:
             yield Action(kind, rng.getrandbits(32), rng.uniform(*HOLD_SECONDS), rng.uniform(*PAUSE_SECONDS))
 
 
+def with_changes(seed: int, actions: Iterable[Action]) -> Iterator[Action]:
+    """Yield `actions`, with membership changes of alternating kinds between them, so that a short run has both."""
+    rng = random.Random(f"changes {seed}")
+    changes = itertools.cycle(rng.sample(list(Change), len(Change)))
+    for number, action in enumerate(actions):
+        yield action
+        if number % FAULTS_PER_CHANGE == 0:
+            yield Action(next(changes), rng.getrandbits(32), rng.uniform(*HOLD_SECONDS), rng.uniform(*PAUSE_SECONDS))
+
+
 Undo = Callable[[], bool]
 """Undoes an action. It is polled until it returns True."""
 
@@ -102,11 +125,19 @@ class Nemesis:
         links: The proxies between the nodes.
         disk: The small disk that can be filled, if it could be mounted.
         on_disk: The node whose data is on that disk.
+        injected: Called after each fault has been injected.
     """
 
-    def __init__(self, members: Members, links: Links, disk: SmallDisk, on_disk: str) -> None:
-        self.counts: Counter[Kind] = Counter()
-        self.no_target: Counter[Kind] = Counter()
+    def __init__(
+        self,
+        members: Members,
+        links: Links,
+        disk: SmallDisk,
+        on_disk: str,
+        injected: Callable[[Fault], None] = lambda _: None,
+    ) -> None:
+        self.counts: Counter[Fault] = Counter()
+        self.no_target: Counter[Fault] = Counter()
         """The actions that found no target."""
         self.skipped: Counter[str] = Counter()
         """The reasons why actions found no target, where known."""
@@ -116,6 +147,7 @@ class Nemesis:
         self._links = links
         self._disk = disk
         self._on_disk = on_disk
+        self._injected = injected
         self._full = False
         self._damaged: set[str] = set()
         """The nodes that lost data and may not have recovered it yet."""
@@ -124,7 +156,7 @@ class Nemesis:
         """Why the latest action found no target."""
         self._undo: list[tuple[float, Undo]] = []
         leading, following = True, False
-        self._acts: dict[Kind, Callable[[random.Random], Undo | None]] = {
+        self._acts: dict[Fault, Callable[[random.Random], Undo | None]] = {
             Kind.KILL_LEADER: lambda rng: self._kill(rng, leading),
             Kind.KILL_FOLLOWER: lambda rng: self._kill(rng, following),
             Kind.KILL_ALL: self._kill_all,
@@ -147,6 +179,8 @@ class Nemesis:
             Kind.FILL_DISK: self._fill_disk,
             Kind.CORRUPT_LOG: self._corrupt,
             Kind.FAIL_FSYNC: self._fail_fsync,
+            Change.REMOVE_AND_ADD: lambda rng: self._change(rng, Removal),
+            Change.WIPE_AND_REPLACE: lambda rng: self._change(rng, Replacement),
         }
 
     # Running.
@@ -175,6 +209,7 @@ class Nemesis:
         undo = self._acts[action.kind](random.Random(action.choice))
         if undo is not None:
             self.counts[action.kind] += 1
+            self._injected(action.kind)
             self._undo.append((time.monotonic() + action.hold_s, undo))
         return undo is not None
 
@@ -405,3 +440,16 @@ class Nemesis:
             return True
 
         return release
+
+    # Membership.
+
+    def _change(self, rng: random.Random, kind: Callable[[Members, str], MemberChange]) -> Undo | None:
+        names = [name for name in self._may_lose() if name not in self._damaged]
+        if self._members.changing or not names:
+            self._skip_reason = "other nodes had not recovered yet"
+            return None
+        change = kind(self._members, rng.choice(names))
+        if not change.begin():
+            return None
+        self._damaged.add(change.name)
+        return change.advance

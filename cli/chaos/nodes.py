@@ -1,8 +1,9 @@
 """The node processes of a chaos run: which are running, which faults are active, and whether any exited unexpectedly.
 
-A node should be down only because it was stopped here. Any other exit is recorded in `deaths`, and the node then counts
-as down. A node that is asked to stop must exit with code 0 within `STOP_SECONDS`. A node whose fsync failed must exit
-with code 1 within the same time, because its writes may not be durable and it must not continue as if they were.
+A node should be down only because it was stopped here, or removed from the cluster. Any other exit is recorded in
+`deaths`, and the node then counts as down. A node that is asked to stop must exit with code 0 within `STOP_SECONDS`. A
+node whose fsync failed must exit with code 1 within the same time, because its writes may not be durable and it must not
+continue as if they were.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
@@ -46,6 +49,10 @@ class Members:
         """The deadline by which each node with a failed fsync must have exited."""
         self.unharmed: set[str] = set()
         """The nodes that made no fsync call during their latest fsync fault."""
+        self.changing: set[str] = set()
+        """The nodes that are being removed or replaced, and do not vote again yet."""
+        self.leaving: set[str] = set()
+        """The nodes that may learn of their removal, and then exit with code 0."""
 
     def check_exits(self) -> None:
         """Record any processes that have exited unexpectedly."""
@@ -53,14 +60,17 @@ class Members:
             if process.exit_code is not None and not (
                 name in self.down or name in self._stopping or name in self._failing
             ):
-                self.deaths.append(f"{name} (pid {process.pid}) exited unexpectedly with exit code {process.exit_code}")
+                if name not in self.leaving or process.exit_code != 0:
+                    self.deaths.append(
+                        f"{name} (pid {process.pid}) exited unexpectedly with exit code {process.exit_code}"
+                    )
                 self.down.add(name)
 
     @property
     def up(self) -> list[str]:
         """The running nodes that have no active process fault."""
         self.check_exits()
-        hit = self.down | self._paused.keys() | self._stopping.keys() | self._failing.keys()
+        hit = self.down | self._paused.keys() | self._stopping.keys() | self._failing.keys() | self.changing
         return [name for name in self.names if name not in hit]
 
     def start(self, name: str) -> None:
@@ -136,6 +146,18 @@ class Members:
             raise ValueError(f"{name} is not down")
         shutil.rmtree(Path(self.nodes.spec(name).data_dir) / "state", ignore_errors=True)
 
+    def wipe(self, name: str, joins: str) -> None:
+        """Delete all data of a stopped node, and make it join through the node `joins` from now on."""
+        if name not in self.down:
+            raise ValueError(f"{name} is not down")
+        spec = self.nodes.spec(name)
+        for path in Path(spec.data_dir).iterdir():  # the directory itself may be a mount point
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+        self.nodes.specs[self.names.index(name)] = replace(spec, joins=self.peer_address(joins))
+
     # Disks.
 
     def fail_fsync(self, name: str) -> None:
@@ -202,6 +224,11 @@ class Members:
 
     # Observation.
 
+    def peer_address(self, name: str) -> str:
+        """Return the address that the other nodes dial to reach `name`."""
+        spec = self.nodes.spec(name)
+        return spec.advertised_peer or spec.peer
+
     def log_offset(self, name: str) -> int:
         """Return the size in bytes of the node's event log, over all of its restarts."""
         return self.nodes.log_path(name).stat().st_size
@@ -227,6 +254,10 @@ class Members:
     def is_intact(self, name: str) -> bool:
         """Return whether a node is serving and has every entry that it may have acknowledged."""
         try:
-            return self.serves(name) and not has_uncertain_tail(Path(self.nodes.spec(name).data_dir))
+            return (
+                name not in self.changing
+                and self.serves(name)
+                and not has_uncertain_tail(Path(self.nodes.spec(name).data_dir))
+            )
         except StorageError:  # the manifest was being replaced
             return False

@@ -27,7 +27,8 @@ from raftkv.slots import SLOTS
 from raftkv_cli.chaos.checker import check_history, errors_in_log, read_log
 from raftkv_cli.chaos.history import Keys, RecordingClients, write_history
 from raftkv_cli.chaos.nodes import Members
-from raftkv_cli.chaos.run import HISTORY_FILE, NODE_OPTIONS, SETTLE_SECONDS, START_SECONDS, have_equal_states
+from raftkv_cli.chaos.phases import SETTLE_SECONDS, START_SECONDS, have_equal_states
+from raftkv_cli.chaos.run import HISTORY_FILE, NODE_OPTIONS
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
 from raftkv_cli.polling import WaitTimeout, wait_until
 

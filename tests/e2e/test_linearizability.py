@@ -14,7 +14,8 @@ from raftkv.sim.checkers.linearizability import Call, Verdict, overall
 from raftkv_cli.chaos import fsync_fault
 from raftkv_cli.chaos.history import check_keys
 from raftkv_cli.chaos.nemesis import Action, Kind
-from raftkv_cli.chaos.run import HISTORY_FILE, Run, Settings
+from raftkv_cli.chaos.phases import Settings
+from raftkv_cli.chaos.run import HISTORY_FILE, Run
 from raftkv_cli.devcluster.writers import TIMEOUT_SECONDS
 from raftkv_cli.polling import wait_until
 

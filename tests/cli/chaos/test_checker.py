@@ -24,7 +24,7 @@ from raftkv_cli.chaos.checker import (
 from raftkv_cli.chaos.corruption import Flip
 from raftkv_cli.chaos.history import read_history, write_history
 from raftkv_cli.chaos.nemesis import Kind
-from raftkv_cli.chaos.run import is_provoked
+from raftkv_cli.chaos.phases import is_provoked
 from raftkv_cli.main import main
 
 HISTORY = [
