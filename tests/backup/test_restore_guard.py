@@ -130,6 +130,22 @@ def test_a_copy_from_before_a_restored_cluster_grew_leaves_it_alone(site, monkey
     assert [one.client.get("key") for one in later] == [b"newest"] * 2
 
 
+@pytest.mark.long
+def test_a_current_directory_starts_although_it_has_a_stale_restore_mark(site):
+    """A move in two passes without `--delete` leaves the mark, which the second member's arrival had removed."""
+    backed_up(site, ("n1",))
+    directory, moved = site.root / "restored" / "n1", site.root / "moved"
+    restored(site, "n1", cluster=None).start().close()
+    shutil.copytree(directory, moved)
+    with site.node("n1", data_dir=directory) as first:
+        second = site.node("n2", join=site.peers["n1"]).start()
+        first.client.set("key", "newest")
+        assert second.client.get("key") == b"newest"
+    shutil.copytree(directory, moved, dirs_exist_ok=True)
+    assert (moved / RESTORED_PATH).exists()
+    assert site.node("n1", data_dir=moved, listens=True).start().client.get("key") == b"newest"
+
+
 STALE_SECRET = b"the secret before the rotation"
 
 

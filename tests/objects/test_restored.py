@@ -8,7 +8,9 @@ import pytest
 
 from raftkv import Node
 from raftkv.errors import Unavailable
+from raftkv.server.startup import founding
 from raftkv_cli.devcluster.processes import HOST, Ports
+from tests.waiting import wait_until
 
 
 def test_a_single_node_starts_from_a_copy(make_node, tmp_path):
@@ -60,3 +62,41 @@ def test_a_copy_from_when_the_ephemeral_voters_were_closed_catches_up(make_node,
             original.client.set("key", "new")
         with with_disk("copy") as copy:
             assert [node.client.get("key") for node in (copy, *programs)] == [b"new"] * 3
+
+
+@pytest.fixture
+def peers():
+    return dict(zip(("n1", "n2"), (f"{HOST}:{port}" for port in Ports.free(2).peer), strict=True))
+
+
+@pytest.fixture
+def member(make_node, tmp_path, peers):
+    """Make nodes, after copying n1's directory to `copy` while it is the only member. It once had a standby."""
+
+    def make(name, directory, **settings):
+        return make_node(directory, name=name, client=None, peer=peers[name], **settings)
+
+    with make("n1", "data") as node:
+        with Node(None, name="standby", client=None, peer=peers["n2"], join=peers["n1"], standby=True):
+            node.client.set("key", "old")
+        wait_until("the standby to leave", lambda: len(node.status().nodes) == 1)
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    return make
+
+
+@pytest.mark.long
+def test_a_copy_polls_a_later_voter_that_it_does_not_know(member, peers):
+    """That voter has no majority, and does not campaign while the copy listens, so only a poll reveals it."""
+    with member("n1", "data") as original:
+        later = member("n2", "later", join=peers["n1"], election_timeout_ms=4_000).start()
+        wait_until("the second vote", lambda: all(one.membership == "voter" for one in original.status().nodes))
+        later.client.set("key", "new")
+    assert member("n1", "copy").start().client.get("key") == b"new"
+
+
+@pytest.mark.long
+def test_a_start_that_times_out_while_a_copy_listens_does_not_advise_trusting_it(member, monkeypatch):
+    monkeypatch.setattr(founding, "ANSWER_SECONDS", 60.0)
+    with pytest.raises(Unavailable, match="longer timeout") as raised:
+        member("n1", "copy", timeout=2).start()
+    assert "trust_copy" not in str(raised.value)
