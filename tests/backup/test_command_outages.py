@@ -88,6 +88,15 @@ def test_a_command_outlasts_a_shorter_outage(s3, clock, kind, outage_s, warnings
     assert (result.exit_code, result.stderr.count(WARNING)) == (0, warnings)
 
 
+def test_a_rollback_that_fails_after_its_commit_says_how_to_check_it(s3, clock):
+    """The manifest is the commit. The store fails once it has that."""
+    fill("continuous")
+    before = set(s3.objects)
+    refuse(s3, lambda key: any(name.endswith("manifest.json") for name in set(s3.objects) - before) and UNAVAILABLE)
+    result = CliRunner().invoke(main, ["backup", "rollback", URL, "--at", "1", "--yes"])
+    assert (result.exit_code, "raftkv backup list" in result.stderr.splitlines()[-1]) == (1, True)
+
+
 def test_each_outage_has_the_whole_limit(s3, clock):
     fill("single")
     began_s = {}

@@ -1,5 +1,6 @@
 """A program that exits without closing its node still uploads its last writes."""
 
+import os
 import sys
 
 import pytest
@@ -68,3 +69,29 @@ node.client.set("state", "finished")
         peer = f"{HOST}:{Ports.free(1).peer[0]}"
         run_program([sys.executable, "-c", PROGRAM + ending, tmp_path, peer, "s3://backups/app"])
     assert "finished" in run("export", "s3://backups/app")
+
+
+@pytest.mark.long
+def test_a_variable_without_a_name_does_not_prevent_the_last_upload(tmp_path, s3):
+    """A script's `env "$UNSET=x"` leaves one, which Python can neither set nor remove."""
+    command = [sys.executable, "-c", PROGRAM + 'node.client.set("state", "finished")']
+    run_program([*command, tmp_path, f"{HOST}:{Ports.free(1).peer[0]}", "s3://backups/app"], env=os.environ | {"": "x"})
+    assert "finished" in run("export", "s3://backups/app")
+
+
+@pytest.mark.long
+def test_an_upload_that_outlasts_the_exit_is_logged_and_not_blamed_on_the_disk(tmp_path, s3):
+    """The upload seems to progress, and never ends."""
+    program = PROGRAM.replace(", restore_if_empty=True", "")
+    ending = """
+import os
+from raftkv.embedded import run
+os.environ["UNRELATED"] = "1"
+uploader.LogUploader._progress_s = lambda self: time.monotonic()
+uploader.LogUploader._is_unfinished = lambda self: True
+run.STOP_SECONDS = 3
+"""
+    peer = f"{HOST}:{Ports.free(1).peer[0]}"
+    done = run_program([sys.executable, "-c", program + ending, tmp_path, peer, "s3://backups/app"])
+    assert "backup_log_incomplete" in done.stderr
+    assert "StorageError" not in done.stderr
