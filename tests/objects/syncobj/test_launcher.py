@@ -160,7 +160,8 @@ def test_without_the_option_other_children_have_their_usual_environment(tmp_path
     monkeypatch.delenv("PYTHONPATH", raising=False)
     save(tmp_path, {"show.py": f"import os, subprocess; {start}"})
     usual = run_program([sys.executable, "show.py"], cwd=tmp_path).stdout
-    assert set(launch("show.py", cwd=tmp_path).stdout.splitlines()) == set(usual.splitlines())
+    changed = set(launch("show.py", cwd=tmp_path).stdout.splitlines()) ^ set(usual.splitlines())
+    assert not changed
 
 
 @pytest.mark.sample(2)
