@@ -16,7 +16,7 @@ from threading import Event
 import pytest
 
 from raftkv import Node, ReplicatedDict
-from raftkv_cli.devcluster.processes import Ports
+from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
 
@@ -231,3 +231,23 @@ def test_the_guides_three_programs_survive_a_kill(tmp_path: Path) -> None:
         wait_until("ticks after the kill", lambda: ticks("n3", seen_by="n2") >= later, DEADLINE_SECONDS)
         start("n1")
         wait_until("the restarted program", lambda: ticks("n3", seen_by="n1") >= later, DEADLINE_SECONDS)
+
+
+@pytest.mark.long
+def test_the_guides_autoscaled_program_leaves_the_cluster_at_sigterm(tmp_path: Path) -> None:
+    guide = (ROOT / "docs/guides/embedding.md").read_text(encoding="utf-8")
+    [recipe] = [block for block in re.findall(r"```py\n(.*?)```", guide, re.DOTALL) if "name=hostname" in block]
+    lasting, own = Ports.free(2).peer
+    program = f"""
+import signal, sys, time, raftkv
+hostname, ip, secret = "web1", "{HOST}", None
+def serve(settings):
+    print("serving", flush=True)
+    time.sleep({DEADLINE_SECONDS})
+{recipe.replace("10.0.0.1:7101", f"{HOST}:{lasting}").replace(":7101", f":{own}")}
+"""
+    with Node(tmp_path, client=None, peer=f"{HOST}:{lasting}") as node:
+        with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True) as process:
+            assert (process.stdout.readline(), len(node.status().nodes)) == ("serving\n", 2)
+            process.terminate()
+        wait_until("the standby to leave", lambda: len(node.status().nodes) == 1, DEADLINE_SECONDS)
