@@ -82,6 +82,10 @@ def headlines():
         yield Quote(f"| {row} |" + " {} | not measured | {} |", marked(*source), marked(*source, "Redis"))
     outage = partial(median, "", "Leader killed", OUTAGE)
     yield Quote("| write outage, leader killed (median) | {} ms | {} ms | no failover |", outage(), outage("etcd"))
+    frozen = partial(median, "", "Leader frozen", OUTAGE)
+    for row, suffix in (("leader's machine failed", ""), ("with equal election timeouts", ", timeout 300 ms")):
+        outages = frozen(f"raftkv{suffix}"), frozen(f"etcd{suffix}")
+        yield Quote(f"| the same, {row} |" + " {} ms | {} ms | no failover |", *outages)
     reads = partial(median, "dict", "Local reads")
     yield Quote("serves {} local reads", round(reads("first reads, 20,000 keys"), -3))
     yield Quote("{} million when the reads repeat", millions(reads("repeated reads, 20,000 keys")))
@@ -276,18 +280,21 @@ def heavy_load():
     def beside(neighbour):
         return median("", isolation.TITLE, f"{neighbour}: p99")
 
-    def overloaded(name):
-        return median("", "Overload", f"SET of 1 MiB, 6 times capacity: {name}")
+    def overloaded(request, name):
+        return [median("", "Overload", f"{request}, {load} times capacity: {name}") for load in (0.5, 3, 6)]
 
     row = "| ordinary clients' p99 beside 2,000 pipelining writers | {} ms | alone: {} ms |"
     yield Quote(row, beside("2,000 clients pipelining 50 writes"), beside("no neighbour"))
     row = "| the same, beside 500 writers of 1 MiB | {} ms | |"
     yield Quote(row, beside("500 clients writing 1 MiB (twice the in-flight limit)"))
-    row = "| the same, beside SETs of 1 MiB at half the capacity | {} ms | |"
-    yield Quote(row, median("", "Overload", "SET of 1 MiB, 0.5 times capacity: ordinary clients, p99"))
-    row = "| the same, at six times the capacity for SETs of 1 MiB | {} ms | those SETs: a median of {} s |"
-    yield Quote(row, overloaded("ordinary clients, p99"), overloaded("completed, p50") / 1000)
-    yield Quote("| a node's peak memory in that overload | {} MB | |", overloaded("peak node memory"))
+    sets, msets = partial(overloaded, "SET of 1 MiB"), partial(overloaded, "MSET of 1,000 keys")
+    p99, memory = "ordinary clients, p99", "peak node memory"
+    row = "| the same, beside SETs of 1 MiB at 0.5 to 6 times the capacity | {} to {} ms |"
+    row += " those SETs: a median of up to {} s |"
+    yield Quote(row, min(sets(p99)), max(sets(p99)), max(sets("completed, p50")) / 1000)
+    row = "| the same, beside MSETs of 1,000 keys at those loads | {} to {} ms | |"
+    yield Quote(row, min(msets(p99)), max(msets(p99)))
+    yield Quote("| a node's peak memory in these overloads | {} MB | |", max(sets(memory) + msets(memory)))
 
 
 PAGES = {
