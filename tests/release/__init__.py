@@ -1,7 +1,9 @@
 """`make release-check`.
 
 - jobs: the list of jobs
-- runner: runs those that have not passed, and records their results
+- changes: whether the deployment files have changed since a release
+- runner: runs the jobs that have not passed
+- results: the record of each attempt, and the report
 - coverage: the verdict on the simulation jobs together
 - costs, cost_client: the comparison with the last release's CPU time
 """

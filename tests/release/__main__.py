@@ -25,15 +25,16 @@ def select(jobs, patterns):
 @click.option("--minutes", type=click.FloatRange(0), default=math.inf, help="Start no job after this time.")
 @click.option("--only", default="", help="Patterns of job names, separated by spaces.")
 def main(minutes, only):
-    """Run the jobs that have not yet passed on this commit."""
+    """Run the jobs that have not yet passed."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             signal.signal(number, signal.default_int_handler)
     check = ReleaseCheck(ROOT)
     jobs = select(all_jobs(), only.split())
     os.environ.pop("RAFTKV_VECTORS", None)  # its job sets it; elsewhere, raftkv would warn of an unknown setting
-    deadline = time.monotonic() + 60 * minutes
-    check.run(jobs, lambda: time.monotonic() < deadline)
+    began = time.monotonic()
+    check.run(jobs, lambda: time.monotonic() < began + 60 * minutes)
+    click.echo(f"\nThis run took {(time.monotonic() - began) / 60:.0f} minutes")
     sys.exit(0 if check.report(jobs, "selected jobs" if only else "jobs") else 1)
 
 

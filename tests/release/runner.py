@@ -1,18 +1,21 @@
-"""Runs the jobs that have not passed on this commit, two at a time, and records each result.
+"""Runs the jobs that have not passed, two at a time, and records each result.
 
-Invariant: a job counts as passed only if it ran to its end on the unchanged commit, exited with 0, and did not skip all
-of its tests. No result is carried over to another commit.
+Invariant: a job counts as passed only if it ran to its end on an unchanged commit, exited with 0, and did not skip all
+of its tests. The result holds for another commit only if the job names its inputs, and those are the same there.
 """
 
-import json
+import hashlib
 import os
 import re
 import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
 import click
+
+from tests.release.results import Attempts, Result, has_passed, slowest, verdict
 
 TIMEOUT_S = 1800
 _PYTEST_SUMMARY = re.compile(r"^=* ?(\d+ \w+.*) in [\d.]+s\b", re.MULTILINE)
@@ -20,23 +23,16 @@ _PYTEST_SUMMARY = re.compile(r"^=* ?(\d+ \w+.*) in [\d.]+s\b", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Job:
-    """A shell command. It may leave files in `$RESULTS`. If it is `alone`, no other job runs meanwhile."""
+    """A shell command. It may leave files in `$RESULTS`. If it is `alone`, no other job runs meanwhile.
+
+    `inputs` are the files and directories that decide its result; without them, the whole commit does. Jobs with the same
+    inputs have the same `$RESULTS`.
+    """
 
     name: str
     command: str
     alone: bool = False
-
-
-@dataclass(frozen=True)
-class Result:
-    commit: str
-    failure: str
-    seconds: int
-    skipped: int
-
-    def __str__(self):
-        verdict = f"FAILED ({self.failure})" if self.failure else "passed"
-        return f"{verdict} in {self.seconds} s" + (f", {self.skipped} skipped" if self.skipped else "")
+    inputs: tuple[str, ...] = ()
 
 
 class ReleaseCheck:
@@ -45,13 +41,12 @@ class ReleaseCheck:
         if changes := self._git("status", "--porcelain"):
             raise click.ClickException(f"results are kept by commit; commit or remove these changes first:\n{changes}")
         self._commit = self._git("rev-parse", "HEAD")
-        self.directory = root / "build/release-check" / self._commit[:12]
-        self.directory.mkdir(parents=True, exist_ok=True)
+        self._directories = {(): root / "build/release-check" / self._commit[:12]}
         self._interrupted = False
 
     def result_of(self, job):
-        path = self.directory / f"{job.name}.result"
-        return Result(**json.loads(path.read_bytes())) if path.exists() else None
+        """Return the result of the last attempt, or None."""
+        return next(reversed(self._attempts(job).results()), None)
 
     def run(self, jobs, has_time):
         """Start jobs while `has_time()`. Earlier failures come last, so that they cannot use up every run's time."""
@@ -63,16 +58,21 @@ class ReleaseCheck:
             self._run_each([job for job in waiting if job.alone], has_time, workers=1)
 
     def report(self, jobs, noun="jobs"):
-        """Print how many jobs have passed, and the others by name. Return whether all have passed."""
-        results = {job.name: self.result_of(job) for job in jobs}
-        failed = [name for name, result in results.items() if result and result.failure]
-        not_run = [name for name, result in results.items() if not result]
-        click.echo(f"\nThe results and logs are in {self.directory.relative_to(self._root)}")
-        click.echo(f"{len(jobs) - len(failed) - len(not_run)} of {len(jobs)} {noun} passed")
-        for title, names in (("failed", failed), ("not run", not_run)):
-            if names:
-                click.echo(f"{title}: {' '.join(names)}")
-        return not failed and not not_run
+        """Print the slowest jobs, how many have passed, and the others by name. Return whether all have passed."""
+        results = {job.name: self._attempts(job).results() for job in jobs}
+        directories = dict.fromkeys(self._attempts(job).directory.relative_to(self._root) for job in jobs)
+        click.echo(f"\nThe results and logs are in {', '.join(map(str, directories))}")
+        for line in (*slowest(results), *verdict(results, noun)):
+            click.echo(line)
+        return all(map(has_passed, results.values()))
+
+    def _attempts(self, job):
+        if job.inputs not in self._directories:
+            # This fails for a path that the commit lacks, so a renamed input cannot drop out of the hash.
+            objects = self._git("rev-parse", *(f"{self._commit}:{path}" for path in job.inputs))
+            digest = hashlib.sha256(f"{sys.version} {job.inputs} {objects}".encode()).hexdigest()
+            self._directories[job.inputs] = self._directories[()].with_name(f"inputs-{digest[:12]}")
+        return Attempts(self._directories[job.inputs], job)
 
     def _run_each(self, jobs, has_time, workers):
         def attempt(job):
@@ -88,24 +88,29 @@ class ReleaseCheck:
     def _run_job(self, job):
         click.echo(f"{job.name}: started")
         began = time.monotonic()
-        log = self.directory / f"{job.name}.log"
+        attempts = self._attempts(job)
+        attempts.directory.mkdir(parents=True, exist_ok=True)
+        log = attempts.next_log()
         log.write_text(f"$ {job.command}\n", encoding="utf-8")
         code = self._execute(job.command, log)
         if self._interrupted:
             return
         counts = _test_counts(log.read_text(encoding="utf-8", errors="replace"))
         result = Result(
-            self._commit, self._failure(code, counts), round(time.monotonic() - began), counts.get("skipped", 0)
+            self._commit,
+            job.command,
+            self._failure(code, counts),
+            seconds=round(time.monotonic() - began),
+            skipped=counts.get("skipped", 0),
+            failed_tests=sum(counts.get(outcome, 0) for outcome in ("failed", "error", "errors")),
         )
-        unfinished = self.directory / f"{job.name}.tmp"
-        unfinished.write_text(json.dumps(asdict(result)), encoding="utf-8")
-        unfinished.replace(self.directory / f"{job.name}.result")
-        click.echo(f"{job.name}: {result}")
+        attempts.add(result)
+        click.echo(f"{job.name}: {result}" + (f"; see {log.relative_to(self._root)}" if result.failure else ""))
 
     def _execute(self, command, log):
         # `timeout` passes a signal on to the job's whole process group.
         words = ["timeout", "--kill-after=30", str(TIMEOUT_S), "sh", "-ec", command]
-        environment = os.environ | {"RESULTS": str(self.directory), "PY_COLORS": "0"}
+        environment = os.environ | {"RESULTS": str(log.parent), "PY_COLORS": "0"}
         with log.open("ab") as output:
             process = subprocess.Popen(
                 words, cwd=self._root, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
@@ -132,7 +137,7 @@ class ReleaseCheck:
         command = ["git", "--no-optional-locks", *arguments]
         done = subprocess.run(command, cwd=self._root, capture_output=True, encoding="utf-8")
         if done.returncode:
-            raise click.ClickException(f"the release check needs a git checkout: {done.stderr.strip()}")
+            raise click.ClickException(f"the release check cannot read the git checkout: {done.stderr.strip()}")
         return done.stdout.rstrip()
 
 

@@ -6,6 +6,7 @@ import click
 import pytest
 
 from tests.release import runner
+from tests.release.results import Result, slowest
 from tests.release.runner import Job, ReleaseCheck
 from tests.repositories import commit_all
 
@@ -20,14 +21,15 @@ def root(tmp_path):
     return tmp_path
 
 
-def job(name, command="true"):
-    return Job(name, f"echo {name} >> build/started; {command}", alone=True)
+def job(name, command="true", inputs=()):
+    return Job(name, f"echo {name} >> build/started; {command}", alone=True, inputs=inputs)
 
 
 def run(root, jobs, time_for=99):
     """Return the verdict, and the names of the jobs that were started."""
     check = ReleaseCheck(root)
     started = root / "build/started"
+    started.parent.mkdir(exist_ok=True)
     started.write_text("")
     check.run(jobs, lambda: len(started.read_text().split()) < time_for)
     return check.report(jobs), started.read_text().split()
@@ -53,6 +55,59 @@ def test_results_hold_only_for_their_commit(root):
         ReleaseCheck(root)
     commit_all(root)
     assert run(root, [job("a")]) == (True, ["a"])
+
+
+def test_a_result_holds_for_other_commits_until_an_input_changes(root):
+    (root / "source").mkdir()
+    (root / "source/one.py").touch()
+    commit_all(root)
+    jobs = [job("a", inputs=("source", "test_one.py")), job("b")]
+    assert run(root, jobs) == (True, ["a", "b"])
+    for changed, started in (("README.md", ["b"]), ("source/two.py", ["a", "b"]), ("test_one.py", ["a", "b"])):
+        (root / changed).write_text("changed")
+        commit_all(root)
+        assert run(root, jobs) == (True, started)
+
+
+def test_a_result_holds_only_for_its_command_and_python(root, monkeypatch):
+    one, other = (job("a", f"echo --seed {seed}", ("test_one.py",)) for seed in (1, 2))
+    assert [run(root, [each])[1] for each in (one, other, one)] == [["a"], ["a"], []]
+    monkeypatch.setattr(sys, "version", "another")
+    assert run(root, [one]) == (True, ["a"])
+
+
+def test_a_job_reads_only_the_files_that_were_made_from_the_same_inputs(root):
+    writer, reader = (job(name, f'{name} "$RESULTS/report"', ("test_one.py",)) for name in ("touch", "cat"))
+    run(root, [writer])
+    (root / "README.md").touch()
+    commit_all(root)
+    assert run(root, [reader]) == (True, ["cat"])
+    (root / "test_one.py").write_text("changed")
+    commit_all(root)
+    assert run(root, [reader]) == (False, ["cat"])
+
+
+def test_an_input_that_does_not_exist_is_refused(root):
+    with pytest.raises(click.ClickException):
+        run(root, [job("a", inputs=("renamed",))])
+
+
+def test_a_pass_does_not_hide_an_earlier_failure_or_its_log(root, capsys):
+    repeats_itself = job("b", "echo 1 failed, 2 passed in 0.1s; echo 1 passed in 0.1s")
+    jobs = [job("a", "cat build/repaired"), repeats_itself, job("c")]
+    run(root, jobs)
+    (root / "build/repaired").write_text("all is well")
+    assert run(root, jobs) == (True, ["a"])
+    assert capsys.readouterr().out.endswith("3 of 3 jobs passed\npassed after a failure: a b\n")
+    logs = {log.name: "all is well" in log.read_text() for log in root.glob("build/release-check/*/a.*log")}
+    assert logs == {"a.log": False, "a.2.log": True}
+
+
+def test_the_report_has_the_ten_slowest_jobs_by_their_last_attempt():
+    results = {f"job-{seconds}": [Result("", "", "", seconds)] for seconds in range(12)} | {"not-run": []}
+    results["job-0"].insert(0, Result("", "", "timeout", 1800))
+    _, *lines = slowest(results)
+    assert [line.split() for line in lines] == [[str(seconds), "s", f"job-{seconds}"] for seconds in range(11, 1, -1)]
 
 
 def test_an_edit_during_a_job_fails_it_and_ends_the_run(root):
