@@ -54,6 +54,11 @@ class Access:
         return f"raftkvs://{self.user or 'default'}:{quote(self.password, safe='')}@{nodes}?tls_ca={self.ca}"
 
 
+def needs_kill(release):
+    """Return whether the guide has this release's servers killed, because their errors on SIGTERM would end workers."""
+    return release is not None and release.name in ("0.6.0", "0.7.0")
+
+
 def _free_ports():
     ports = Ports.from_base(Ports.free(1).client[0], len(NAMES))
     return None if ports.taken() else ports
@@ -116,8 +121,8 @@ class Deployment:
         self._releases[name] = release
 
     def stop(self, name):
-        """Stop a node. The upgrade guide has those of older releases killed, because their errors would end workers."""
-        if self._releases[name] is not None and self.program is NODE:
+        """Stop a node as the upgrade guide says."""
+        if needs_kill(self._releases[name]) and self.program is NODE:
             if self.status()["leader"] == name:
                 self.operate("leader", "transfer")
             self.nodes[name].crash()
