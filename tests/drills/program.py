@@ -18,7 +18,10 @@ from tests.waiting import DEADLINE_SECONDS, wait_until
 PROGRAMS = Path(__file__).with_name("programs")
 PAUSE_SECONDS = 0.1
 
-_ERROR_REPLY = re.compile(r".*(?:ResponseError|ReplyError|ClusterDownError|ExecAbortError|CLUSTERDOWN|UNCERTAIN).*")
+# Without `^`, the search is quadratic in a line's length, and holds the GIL while the programs' threads need it.
+_ERROR_REPLY = re.compile(
+    r"^.*(?:ResponseError|ReplyError|ClusterDownError|ExecAbortError|CLUSTERDOWN|UNCERTAIN).*", re.MULTILINE
+)
 
 
 def is_lost_connection(error):
