@@ -8,7 +8,10 @@ SLOWEST = 10
 
 @dataclass(frozen=True)
 class Result:
-    """One attempt. If it passed, `failed_tests` counts those that the job itself has repeated."""
+    """One attempt. The `seconds` of a background job are its CPU time, because it mostly waits for other jobs.
+
+    A job can pass with `failed_tests`, if it repeats them itself.
+    """
 
     commit: str
     command: str

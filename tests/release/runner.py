@@ -1,4 +1,4 @@
-"""Runs the jobs that have not passed, two at a time, and records each result.
+"""Runs the jobs that have not passed, and records each result. Two run at a time, and two more in the background.
 
 Invariant: a job counts as passed only if it ran to its end on an unchanged commit, exited with 0, and did not skip all
 of its tests. The result holds for another commit only if the job names its inputs, and those are the same there.
@@ -7,23 +7,31 @@ of its tests. The result holds for another commit only if the job names its inpu
 import hashlib
 import os
 import re
+import signal
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import chain
 
 import click
 
 from tests.release.results import Attempts, Result, has_passed, slowest, verdict
 
 TIMEOUT_S = 1800
+BACKGROUND_TIMEOUT_S = 4 * 3600
+"""A background job may have to wait for all the others. `TIMEOUT_S` limits its CPU time instead."""
 _PYTEST_SUMMARY = re.compile(r"^=* ?(\d+ \w+.*) in [\d.]+s\b", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Job:
     """A shell command. It may leave files in `$RESULTS`. If it is `alone`, no other job runs meanwhile.
+
+    A `background` job must not depend on the real clock. It gets only the CPU time that the other jobs leave idle.
 
     `inputs` are the files and directories that decide its result; without them, the whole commit does. Jobs with the same
     inputs have the same `$RESULTS`.
@@ -32,6 +40,7 @@ class Job:
     name: str
     command: str
     alone: bool = False
+    background: bool = False
     inputs: tuple[str, ...] = ()
 
 
@@ -42,7 +51,7 @@ class ReleaseCheck:
             raise click.ClickException(f"results are kept by commit; commit or remove these changes first:\n{changes}")
         self._commit = self._git("rev-parse", "HEAD")
         self._directories = {(): root / "build/release-check" / self._commit[:12]}
-        self._interrupted = False
+        self._interrupted = threading.Event()
 
     def result_of(self, job):
         """Return the result of the last attempt, or None."""
@@ -54,8 +63,10 @@ class ReleaseCheck:
         new = [job for job in jobs if not results[job]]
         failed = [job for job in jobs if results[job] and results[job].failure]
         for waiting in (new, failed):
-            self._run_each([job for job in waiting if not job.alone], has_time, workers=2)
-            self._run_each([job for job in waiting if job.alone], has_time, workers=1)
+            shared = [job for job in waiting if not job.alone]
+            queues = [job for job in shared if not job.background], [job for job in shared if job.background]
+            self._run_queues(queues, has_time, workers=2)
+            self._run_queues([[job for job in waiting if job.alone]], has_time, workers=1)
 
     def report(self, jobs, noun="jobs"):
         """Print the slowest jobs, how many have passed, and the others by name. Return whether all have passed."""
@@ -74,16 +85,19 @@ class ReleaseCheck:
             self._directories[job.inputs] = self._directories[()].with_name(f"inputs-{digest[:12]}")
         return Attempts(self._directories[job.inputs], job)
 
-    def _run_each(self, jobs, has_time, workers):
+    def _run_queues(self, queues, has_time, workers):
+        """Run the queues side by side, each with `workers` jobs at a time."""
+
         def attempt(job):
-            if not self._interrupted and has_time() and self._is_unchanged():
+            if not self._interrupted.is_set() and has_time() and self._is_unchanged():
                 self._run_job(job)
 
-        with ThreadPoolExecutor(workers) as pool:
+        with ExitStack() as stack:
             try:
-                list(pool.map(attempt, jobs))
+                runs = [stack.enter_context(ThreadPoolExecutor(workers)).map(attempt, jobs) for jobs in queues]
+                list(chain(*runs))
             except KeyboardInterrupt:
-                self._interrupted = True
+                self._interrupted.set()
 
     def _run_job(self, job):
         click.echo(f"{job.name}: started")
@@ -92,35 +106,44 @@ class ReleaseCheck:
         attempts.directory.mkdir(parents=True, exist_ok=True)
         log = attempts.next_log()
         log.write_text(f"$ {job.command}\n", encoding="utf-8")
-        code = self._execute(job.command, log)
-        if self._interrupted:
+        code, cpu_seconds = self._execute(job, log)
+        if self._interrupted.is_set():
             return
         counts = _test_counts(log.read_text(encoding="utf-8", errors="replace"))
         result = Result(
             self._commit,
             job.command,
             self._failure(code, counts),
-            seconds=round(time.monotonic() - began),
+            seconds=round(cpu_seconds if job.background else time.monotonic() - began),
             skipped=counts.get("skipped", 0),
             failed_tests=sum(counts.get(outcome, 0) for outcome in ("failed", "error", "errors")),
         )
         attempts.add(result)
         click.echo(f"{job.name}: {result}" + (f"; see {log.relative_to(self._root)}" if result.failure else ""))
 
-    def _execute(self, command, log):
+    def _execute(self, job, log):
+        """Return the job's exit code and CPU time."""
+        timeout_s, shell = TIMEOUT_S, ["sh", "-ec", job.command]
+        if job.background:
+            timeout_s, shell = (
+                BACKGROUND_TIMEOUT_S,
+                ["nice", "-n19", "sh", "-ec", f"ulimit -t {TIMEOUT_S}; {job.command}"],
+            )
         # `timeout` passes a signal on to the job's whole process group.
-        words = ["timeout", "--kill-after=30", str(TIMEOUT_S), "sh", "-ec", command]
+        words = ["timeout", "--kill-after=30", str(timeout_s), *shell]
         environment = os.environ | {"RESULTS": str(log.parent), "PY_COLORS": "0"}
         with log.open("ab") as output:
             process = subprocess.Popen(
                 words, cwd=self._root, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
             )
-        while True:
-            try:
-                return process.wait(0.5)
-            except subprocess.TimeoutExpired:
-                if self._interrupted:
-                    process.terminate()
+        while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
+            if self._interrupted.wait(0.1):
+                os.kill(process.pid, signal.SIGTERM)
+                ended = os.wait4(process.pid, 0)
+                break
+        _, status, usage = ended
+        process.returncode = os.waitstatus_to_exitcode(status)
+        return process.returncode, usage.ru_utime + usage.ru_stime
 
     def _failure(self, code, counts):
         if not self._is_unchanged():

@@ -134,3 +134,14 @@ def test_two_jobs_run_at_once_and_before_those_that_run_alone(root):
     meet = "mkfifo build/pipe || true; "
     writer, reader = Job("writer", meet + "echo x > build/pipe"), Job("reader", meet + "cat build/pipe > build/read")
     assert run(root, [job("a", "test -s build/read"), writer, reader]) == (True, ["a"])
+
+
+def test_background_jobs_run_beside_two_others_at_the_lowest_priority(root):
+    meet = "mkfifo build/pipe-{0} || true; "
+    readers = [Job(f"reader-{n}", meet.format(n) + f'test "$(cat build/pipe-{n})" = 19') for n in (1, 2)]
+    writers = [Job(f"writer-{n}", meet.format(n) + f"nice > build/pipe-{n}", background=True) for n in (1, 2)]
+    assert run(root, [*readers, *writers]) == (True, [])
+
+
+def test_the_timeout_of_a_background_job_limits_its_cpu_time(root):
+    assert run(root, [Job("a", f'test "$(ulimit -t)" = {runner.TIMEOUT_S}', background=True)]) == (True, [])
