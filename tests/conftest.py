@@ -39,7 +39,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "long: takes more than about 0.1 s; runs in `make test-slow`, not in `make test`"
     )
-    config.addinivalue_line("markers", "exhaustive: runs in the release check and `make test-all`, not in CI")
+    config.addinivalue_line("markers", "exhaustive: runs in `make test-all`; the release check runs a sample")
     config.addinivalue_line("markers", "unsampled: set on the cases outside a sample; they run only in `make test-all`")
     config.addinivalue_line(
         "markers", "sample(count): only `count` evenly spaced cases run as usual; the others are exhaustive"

@@ -60,7 +60,8 @@ def run_all(options: argparse.Namespace) -> int:
         arguments.append(f"--seed={options.seed}")
     broken = []
     for name in TARGETS:
-        if subprocess.run([sys.executable, "-m", "tests.fuzz", "--target", name, *arguments], check=False).returncode:
+        command = [sys.executable, "-m", "tests.fuzz", "--target", name, *arguments]
+        if subprocess.run(command, check=False).returncode:
             broken.append(name)
     say(f"found something in {', '.join(broken)}: see {BUILD / 'findings'}" if broken else "nothing was found")
     return 1 if broken else 0

@@ -1,7 +1,7 @@
 """`make release-check`.
 
 - jobs: the list of jobs
-- changes: whether the deployment files have changed since a release
+- changes: whether the deployment files have changed since a release, apart from its version
 - runner: runs the jobs that have not passed
 - results: the record of each attempt, and the report
 - coverage: the verdict on the simulation jobs together

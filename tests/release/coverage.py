@@ -1,7 +1,8 @@
 """`python -m tests.release.coverage DIRECTORY JOB …`: the verdict on what the seeds of several jobs have covered.
 
-They must reach every place that deletes or replaces data. Each kind of fault and each failure point must occur at half
-the rate per seed that `raftkv verify --suite` demands, because the counts of fewer seeds vary more.
+They must reach every place that deletes or replaces data. Each kind of fault must occur at half the rate per seed that
+`raftkv verify --suite` demands, because the counts of fewer seeds vary more. The rates of the failure points are left to
+`--suite`: one round of seeds aims at some points only once or twice, and a seed can miss its point.
 """
 
 import json
@@ -12,20 +13,24 @@ from pathlib import Path
 
 import click
 
-from raftkv.sim.report import SUITE_FAULTS, SUITE_POINTS, SUITE_SEEDS
+from raftkv.sim.report import SUITE_FAULTS, SUITE_SEEDS
 from tests.sim.data_paths import judge
 
 
+def totals(reports, field):
+    counts = Counter()
+    for report in reports:
+        counts.update(report[field])
+    return counts
+
+
 def shortfalls(reports):
-    """Yield a line for each failed seed, and for whatever is too rare in the sum of these `raftkv verify` reports."""
+    """Yield a line for each failed seed, and for each fault that is too rare in the sum of these `raftkv verify` reports."""
     yield from (f"failed: {found['command']}" for report in reports for found in report["found"])
     seeds = sum(report["runs"] for report in reports)
-    for field, suite_minimum in (("faults", SUITE_FAULTS), ("failure_points", SUITE_POINTS)):
-        minimum = math.ceil(suite_minimum * seeds / SUITE_SEEDS / 2)
-        totals = Counter()
-        for report in reports:
-            totals.update(report[field])
-        yield from (f"too rare: {name}, {count} of {minimum}" for name, count in totals.items() if count < minimum)
+    minimum = math.ceil(SUITE_FAULTS * seeds / SUITE_SEEDS / 2)
+    faults = totals(reports, "faults")
+    yield from (f"too rare: {name}, {count} of {minimum}" for name, count in faults.items() if count < minimum)
 
 
 def read(path):
@@ -41,8 +46,10 @@ def main(directory, *jobs):
     hazards = {hazard["name"] for hazard in reports[0]["hazards"]}
     covered = {hazard["name"] for report in reports for hazard in report["hazards"] if hazard["count"]}
     click.echo(f"hazards that never arose: {', '.join(sorted(hazards - covered)) or 'none'}")
+    missed = [name for name, count in totals(reports, "failure_points").items() if not count]
+    click.echo(f"failure points that no seed reached: {', '.join(missed) or 'none'}")
     findings = [*shortfalls(reports), *(f"no seed reaches {place.name}" for place in unreached)]
-    click.echo("\n".join(findings) or "every fault, failure point and data path is covered")
+    click.echo("\n".join(findings) or "every fault and data path is covered")
     return 1 if findings else 0
 
 

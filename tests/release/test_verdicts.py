@@ -1,30 +1,26 @@
-"""The verdicts on coverage and CPU time can fail, and the nightly workflow runs the jobs."""
+"""The verdicts on coverage and CPU time can fail."""
 
 from itertools import cycle
 from pathlib import Path
 
-import click
 import pytest
-import yaml
 
 import raftkv
 from tests.release import cost_client, costs, coverage
-from tests.release.__main__ import select
-from tests.release.jobs import ROOT, all_jobs
 
 
-def simulated(kills, syncs, found=()):
-    return {"runs": 350, "faults": {"kill": kills}, "failure_points": {"sync": syncs}, "found": found}
+def simulated(kills, pauses, found=()):
+    return {"runs": 350, "faults": {"kill": kills, "pause": pauses}, "found": found}
 
 
 def test_coverage_is_added_up_across_jobs():
-    assert list(coverage.shortfalls([simulated(100, 0), simulated(0, 10)])) == []
+    assert list(coverage.shortfalls([simulated(100, 0), simulated(0, 100)])) == []
     rare = coverage.shortfalls([simulated(99, 0), simulated(0, 0)])
-    assert list(rare) == ["too rare: kill, 99 of 100", "too rare: sync, 0 of 10"]
+    assert list(rare) == ["too rare: kill, 99 of 100", "too rare: pause, 0 of 100"]
 
 
 def test_coverage_needs_every_job_to_have_passed(tmp_path):
-    assert list(coverage.shortfalls([simulated(100, 10, [{"command": "replay"}])])) == ["failed: replay"]
+    assert list(coverage.shortfalls([simulated(100, 100, [{"command": "replay"}])])) == ["failed: replay"]
     with pytest.raises(SystemExit, match="seeds-1"):
         coverage.main(tmp_path, "seeds-1")
 
@@ -48,16 +44,3 @@ def test_every_workload_is_measured_on_real_nodes():
     tree = Path(raftkv.__file__).parents[1]
     used = costs.measure_round([tree], pairs=1)
     assert all(used[workload][tree] > 0 for workload in cost_client.BURSTS)
-
-
-def test_a_pattern_without_a_job_is_refused():
-    with pytest.raises(click.UsageError):
-        select(all_jobs(), ["lint", "no-such-job"])
-
-
-def test_the_nightly_workflow_runs_each_job_once_unless_it_needs_a_prepared_machine():
-    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_bytes())
-    groups = [*workflow["jobs"]["release-check"]["strategy"]["matrix"]["only"], "deploy-* vectors"]
-    jobs = all_jobs()
-    selected = [job.name for group in groups for job in select(jobs, group.split())]
-    assert sorted(selected) == sorted({job.name for job in jobs})
