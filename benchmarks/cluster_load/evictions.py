@@ -37,10 +37,12 @@ class Evictions:
             return
         self._unreadable.discard(address)
         before, self._latest[address] = self._latest.get(address), now
-        if not (self._has_begun and (is_master or was_master)):
+        if not self._has_begun:
             return
+        # A replica evicts only with `replica-ignore-maxmemory no`, so only a rise of its counter raises a doubt.
+        has_led = is_master or was_master
         if before is None:
-            if now.evicted:
+            if has_led and now.evicted:
                 self._gap = f"{address} has evicted keys at an unknown time"
             return
         baseline = before.evicted or 0
@@ -49,7 +51,7 @@ class Evictions:
         )
         if has_fallen or now.process != before.process:
             baseline = 0
-            if before.may_evict or now.may_evict:
+            if has_led and (before.may_evict or now.may_evict):
                 self._gap = f"{address} may evict keys, and its count of evictions was reset"
         if now.evicted > baseline:
             self._evicted = f"{address} has evicted keys at its maxmemory"

@@ -43,5 +43,16 @@ def test_a_master_that_cannot_be_asked_is_judged_by_its_configuration():
         assert is_ruled_out(memory(**options), memory(process="second", **options), answers=False)
 
 
+def test_the_evictions_of_a_replica_count_but_its_restart_does_not():
+    evictions, address = Evictions(), Address("a", 1)
+    evictions.begin()
+    for one in (memory(5), memory(process="second")):
+        evictions.observe(address, one, False)
+    assert evictions.doubt(lambda address: True) is None
+    for is_master in (False, True):
+        evictions.observe(address, memory(1, process="second"), is_master)
+    assert evictions.doubt(lambda address: True) is not None
+
+
 def test_eviction_is_not_ruled_out_without_info():
     assert not is_ruled_out(None, None)
