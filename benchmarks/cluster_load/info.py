@@ -30,6 +30,7 @@ class Replication(NamedTuple):
         replicas: The offset that each connected replica has acknowledged.
         master: The master of a replica.
         slots: In a Redis Cluster, a bit for each slot that the node claims. None if it has given no slot map.
+        lists_replicas: Whether `replicas` is known. The reply to HELLO does not have them.
     """
 
     is_master: bool
@@ -42,6 +43,7 @@ class Replication(NamedTuple):
     master: Address | None = None
     is_cluster: bool = False
     slots: int | None = None
+    lists_replicas: bool = True
 
 
 class Memory(NamedTuple):
@@ -107,7 +109,9 @@ def replication(info: Mapping[str, str], role: object, hello_role: object) -> Re
             return Replication(True, offset=offset, replicas=_replicas(rows))
         case [b"slave", host, int(port), *_]:
             return Replication(False, master=_address(text(host), port))
-    return Replication(hello_role == b"master") if hello_role in (b"master", b"replica") else None
+    if hello_role in (b"master", b"replica"):
+        return Replication(hello_role == b"master", lists_replicas=False)
+    return None
 
 
 def _replicas(rows: list[object]) -> dict[Address, int]:
