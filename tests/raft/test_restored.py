@@ -116,6 +116,19 @@ def test_a_sole_voter_waits_before_it_elects_itself():
     assert raft.role is Role.LEADER
 
 
+def test_a_sole_voter_waits_before_it_votes_for_a_former_voter():
+    """n2 does not know that its demotion was committed, nor that voters were added since."""
+    raft = sole_voter("n2")
+    hears(raft, answer("n2", 1, 1, 1, voters=("n1",)))
+    assert not votes(raft, 2, 1, 1)
+
+
+def test_a_sole_voter_votes_at_once_when_the_newer_voters_have_answered():
+    raft = sole_voter()
+    hears(raft, answer("n2", 1, 1, 9, voters=("n1", "n2")))
+    assert votes(raft, 2, 1, 9)
+
+
 def test_a_sole_voter_that_is_not_marked_does_not_wait():
     raft = bare(1, config=replace(TEST_CONFIG, old_copy_ticks=WAIT), configuration=formed("n1"))
     raft.look_for_leader()
