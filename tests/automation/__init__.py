@@ -1,9 +1,9 @@
 """The random operator: it runs real nodes as impatient automation would, and follows the advice that they give.
 
-- `scripts`: draws the steps of a seed.
+- `scripts`: draws the steps of a seed, also for `tests.server_sim`.
 - `steps`: carries them out.
 - `commands`: changes the membership, and checks the exit code.
-- `rules`: the seven rules, and the checks of what nodes do and say.
+- `rules`: the rules, and the checks of what nodes do and say.
 - `rivals`: checks nodes that start empty or from a copy beside a majority.
 - `copies`: makes copies and backups, and puts them back.
 - `advice`: what each piece of advice asks for.

@@ -1,7 +1,7 @@
 """Makes copies of data directories and backups, and puts them back as the manual says.
 
-The manual's "What cannot be detected" lists a copy from a time when the node was the only voter, if it meets no current
-member. While other nodes have newer data, such a copy is therefore started only beside a majority. It also lists copies
+The manual's "When an old copy can lose writes" lists a copy from a time when the node was the only voter, if it meets no
+current member. While other nodes have newer data, such a copy is therefore started only beside a majority. It also lists copies
 of all voters beside newer standbys, so one voter always keeps the newest writes.
 """
 

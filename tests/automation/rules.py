@@ -1,4 +1,4 @@
-"""The seven rules, and the checks of what nodes do and say. Each rule has a mutant in `tests.mutants.automation`."""
+"""The rules, and the checks of what real nodes do and say. Only `tests.server_sim` checks that no read is stale."""
 
 import re
 
@@ -11,6 +11,7 @@ STAYS_OUT = "removed-node-stays-out"
 EXIT_CODE = "exit-code-matches-change"
 RECOVERS = "advice-restores-cluster"
 SPARES_MAJORITY = "copy-spares-majority"
+FRESH_READS = "no-stale-read"
 
 
 def check_exit(fleet, host):

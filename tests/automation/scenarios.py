@@ -2,14 +2,12 @@
 
 _THREE = "install n1; install n2; install n3"
 _GROWN = f"{_THREE}; found n1; start n2 n3; until voter n2 n3; write"
-_STANDBY = "install n1; install n2; found n1; standby n2; start n2; until standby n2; write"
 _SYNCOBJS = "install n1 syncobj; install n2 syncobj; found n1 n2"
 
 SCENARIOS = {
     "newcomers-list-a-founder": f"{_THREE}; found n1; render n1 n2 n3; start n2 n3; until refused n2 n3; settle; repair",
     "programs-come-and-go": "install n1; install n2 embedded ephemeral portless; found n1; "
     "start n2; until voter n2; repair; close n2; settle; repair",
-    "wiped-node-is-removed": f"{_GROWN}; wipe n3; start n3; until not_admitted n3; member remove n3; until stopped n3",
     "wiped-node-is-removed-before-it-asks-the-leader": f"{_THREE}; found n1 n2 n3; lead n2; join n3; wipe n3; start n3; "
     "until not_admitted n3; member remove n3; until stopped n3",
     "founder-and-joiner-are-wiped": f"{_GROWN}; kill n3; wipe n1 n2; start n1 n2; until following n2; start n3; "
@@ -25,17 +23,6 @@ SCENARIOS = {
     "contact-waits-to-form-a-cluster": f"{_THREE}; install n4; found n1; render n2 n3 n4; start n2; settle; render n3; "
     "start n3; settle",
     "reader-visits": f"{_SYNCOBJS}; read",
-    # The next three depend on when a dial comes, so they try more than once.
-    "snapshot-is-put-back-beside-ephemeral-voters": "install n1; install n2 embedded ephemeral; "
-    "install n3 embedded ephemeral; found n1; start n2 n3; until voter n2 n3; close n2 n3; write; copy n1 night; "
-    f"start n2 n3; until voter n2 n3; write{'; revert n1 night; repair' * 3}",
-    "wiped-standby-has-no-join": f"{_STANDBY}{'; wipe n2; idle; render n2; start n2; settle; repair' * 2}",
-    "backup-is-restored-on-a-standby": f"{_STANDBY}; backup monday; render n2"
-    f"{'; kill n2; idle; restore n2 monday' * 2}; repair",
-    "copy-of-a-removed-founder-is-put-back": f"{_THREE}; found n1; standby n2; start n2; until standby n2; copy n1 early; "
-    "member promote n2; start n3; until voter n2 n3; member remove n1; write; revert n1 early; repair",
     "copy-waits-for-a-former-voter": f"{_THREE}; found n1 n2 n3; copy n1 early; member remove n3; wipe n3; write; "
     "revert n1 early; settle; repair",
-    "only-voter-goes-back": "install n1; found n1; copy n1 early; backup monday; write; restore n1 monday; write; "
-    "copy n1 late; write; revert n1 late; repair",
 }

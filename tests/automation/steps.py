@@ -19,8 +19,6 @@ from tests.waiting import DEADLINE_SECONDS
 
 GLANCE_SECONDS = 3
 """How long the operator waits for something that need not happen. No rule depends on it."""
-IDLE_SECONDS = 6
-"""How long it takes until the members dial a stopped standby less often."""
 
 
 class Report(NamedTuple):
@@ -186,8 +184,8 @@ class Operator:
 
     # Waiting.
 
-    def idle(self):
-        self._fleet.wait(lambda: False, IDLE_SECONDS, interval_s=0.5)
+    def pause(self, seconds):
+        self._fleet.wait(lambda: False, max(float(seconds), 0.01))
 
     def settle(self):
         """Wait until each running node has its place under a leader, or says why it knows none."""

@@ -1,4 +1,4 @@
-"""A few runs of the random operator. The release check has many more."""
+"""A few runs of the random operator with real processes. The release check has more."""
 
 import os
 import shutil
@@ -22,7 +22,7 @@ def installation():
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("seed", "syncobj"), [(2, False), (3, False), (4, False), (4, True)])
+@pytest.mark.parametrize(("seed", "syncobj"), [(2, False), (4, True)])
 def test_a_random_run_keeps_the_rules(installation, tmp_path, seed, syncobj):
     report = run_script(draw_script(seed, syncobj=syncobj), tmp_path, installation)
     assert not report.violations, report.commands
@@ -42,7 +42,10 @@ def test_machines_in_network_namespaces_keep_the_rules():
     has_tools = shutil.which("unshare") and shutil.which("ip", path=f"{os.environ['PATH']}:/usr/sbin")
     if not has_tools or subprocess.run([*ISOLATED, "true"], check=False).returncode:
         pytest.skip("needs unshare, iproute2 and permission to create namespaces")
-    options = ["--namespaces", "--verbose", "--script", "wiped-standby-has-no-join"]
+    script = (
+        "install n1; install n2; found n1; standby n2; start n2; until standby n2; wipe n2; render n2; start n2; repair"
+    )
+    options = ["--namespaces", "--verbose", "--script", script]
     done = subprocess.run(
         [sys.executable, "-m", "tests.automation", *options], capture_output=True, text=True, check=False
     )
@@ -51,7 +54,7 @@ def test_machines_in_network_namespaces_keep_the_rules():
 
 
 def test_the_seeds_draw_every_step():
-    scripts = [draw_script(seed, syncobj=seed % 4 == 0, mixed=True) for seed in range(20)]
+    scripts = [draw_script(seed, syncobj=seed % 4 == 0, mixed=True) for seed in range(60)]
     drawn = {step.split()[0] for script in scripts for step in script.split(";")}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")} - {"until"}
     assert scripts[1] == draw_script(1, mixed=True)

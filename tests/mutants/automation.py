@@ -1,20 +1,15 @@
-"""A mutant for each rule of the random operator. They are planted in the processes of real nodes and commands."""
+"""Mutants of the advice, the reports and the exit codes. They are planted in the processes of real nodes and commands."""
 
 import functools
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from raftkv.admin.cluster import Admin
 from raftkv.codec import meeting
 from raftkv.errors import Unavailable
-from raftkv.membership.join import JoinProtocol
 from raftkv.objects.syncobj import SyncObj
-from raftkv.raft.node import Raft
 from raftkv.server import topology
-from raftkv.server.startup import restore_guard
 from raftkv.server.status import StatusReporter
 from tests.automation import rules
 from tests.automation.scenarios import SCENARIOS
@@ -65,12 +60,6 @@ def plant_in_processes(rule, scenario):
     return register
 
 
-@plant_in_processes(rules.KEEPS_RUNNING, "newcomers-list-a-founder")
-def empty_newcomers_stop_a_founder(patch):
-    """A founder takes every node that dials it for one with data."""
-    patch.setattr(topology, "meet", lambda own, peer, stance: meeting.meet(own, replace(peer, entries=1), stance))
-
-
 @plant_in_processes(rules.SAFE_ADVICE, "newcomers-list-a-founder")
 def the_only_copy_is_told_to_rejoin(patch):
     """A node that refuses another cluster advises moving its own directory away."""
@@ -82,18 +71,6 @@ def the_only_copy_is_told_to_rejoin(patch):
 def wiped_voters_are_reported_to_count(patch):
     """The status does not distinguish a wiped node from the member of its name."""
     patch.setattr(StatusReporter, "_role_of", lambda reporter, node: node.role)
-
-
-@plant_in_processes(rules.STAYS_OUT, "wiped-node-is-removed")
-def a_wiped_node_outlasts_its_removal(patch):
-    """Neither a wiped node nor the leader remembers that it waited to replace the member that was removed."""
-    decide = JoinProtocol._decide
-
-    def forgetful(protocol, node, announce):
-        protocol._successors.clear()
-        return decide(protocol, node, replace(announce, member=False))
-
-    patch.setattr(JoinProtocol, "_decide", forgetful)
 
 
 @plant_in_processes(rules.EXIT_CODE, "members-have-no-client-port")
@@ -124,15 +101,3 @@ def a_refused_member_is_not_told_to_join(patch):
 def a_reader_never_becomes_ready(patch):
     """A read-only `SyncObj` ends without an error, and without having read anything."""
     patch.setattr(SyncObj, "isReady", lambda syncobj: False)
-
-
-@plant_in_processes(rules.SPARES_MAJORITY, "copy-of-a-removed-founder-is-put-back")
-def a_copy_of_the_only_voter_elects_itself_at_once(patch):
-    """It does not wait to hear whether voters were added since the copy was made."""
-    patch.setattr(Raft, "listening_ticks", 0)
-
-
-@plant_in_processes(rules.SPARES_MAJORITY, "backup-is-restored-on-a-standby")
-def a_restored_backup_ignores_the_original(patch):
-    """A node that was restored from a backup serves, although a member of the original cluster has dialed it."""
-    patch.setattr(restore_guard, "conflict_with", lambda own, original, phase, peers: None)

@@ -1,0 +1,187 @@
+"""Mutants that the server's simulation finds with random scripts. The first four were faults of 0.10.0 and 0.11.0."""
+
+import functools
+import os
+import re
+import subprocess
+import sys
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from raftkv.codec import meeting
+from raftkv.membership.join import JoinProtocol
+from raftkv.raft.node import Raft
+from raftkv.raft.restored import Restored
+from raftkv.recovery.old_copy import OldCopyGuard
+from raftkv.router import connection
+from raftkv.router.consistency import Freshness, Level
+from raftkv.server import peer_link, peer_transport, topology
+from raftkv.server.startup import data_directory, founding, restore_guard
+from tests.automation import rules
+from tests.mutants.mutant import BASELINE_EXAMPLES, Finding, Simulations
+from tests.mutants.registry import plant
+from tests.mutants.selection import ROOT
+
+_VARIABLE = "SERVER_SIM_MUTANT"
+
+
+@dataclass(frozen=True)
+class SimulatedServers(Simulations):
+    """A detector that expects a failure which matches `pattern`.
+
+    It begins with `seed`, which is known to find the mutant. If a change has spoiled that seed, it tries the next ones.
+    """
+
+    name: str = "simulated servers"
+    pattern: str = ""
+    seed: int = 1
+
+    @property
+    def key(self):
+        return self.name
+
+    def find(self, max_examples):
+        until = f": ({'|'.join(self.rules)}): .*({self.pattern})"
+        return self._search(self.seed, max_examples, until, "--mutant", os.environ[_VARIABLE])
+
+    def find_in_product(self):
+        return self._search(1, BASELINE_EXAMPLES, "")
+
+    def _search(self, first, seeds, until, *options):
+        words = ["--jobs", "1", "--first", str(first), "--seeds", str(seeds), "--until", until or ".", *options]
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.server_sim", *words], cwd=ROOT, capture_output=True, text=True, check=False
+        )
+        assert "seeds passed" in done.stdout, done.stderr
+        for failure in re.finditer(r"^seed (\d+): ([\w-]+): (.*)", done.stdout, re.MULTILINE):
+            if re.search(until, failure[0]):
+                return Finding(failure[2], int(failure[1]) - first + 1, failure[3])
+        return None
+
+
+def plant_in_servers(rule, *, finds, pattern="", seed):
+    """Like `plant`. The simulation runs in a process of its own, which plants the mutant again."""
+
+    def register(mutate):
+        @functools.wraps(mutate)
+        def everywhere(patch):
+            patch.setenv(_VARIABLE, f"{__name__}:{mutate.__name__}")
+            mutate(patch)
+
+        return plant(rule, by=SimulatedServers((finds,), pattern=pattern, seed=seed))(everywhere)
+
+    return register
+
+
+def _dial_dormant_members_every_two_seconds(patch):
+    longest_pause_s = peer_link.Link._longest_pause_s
+
+    def seldom(link, dial_s):
+        is_initial = link.hello is not None and link.hello.is_initial_member
+        backs_off = link._network.may_back_off(link.node) and link.incoming is None and not is_initial
+        return 2.0 if backs_off else longest_pause_s(link, dial_s)
+
+    patch.setattr(peer_link.Link, "_longest_pause_s", seldom)
+
+
+@plant_in_servers("founder-is-dialed", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=15)
+def a_wiped_standby_is_dialed_too_late(patch):
+    """A stopped standby is dialed less often than an empty node listens, so it can found a second cluster."""
+    _dial_dormant_members_every_two_seconds(patch)
+
+
+@plant_in_servers("restore-asks", finds=rules.SPARES_MAJORITY, pattern="serves a restored backup", seed=120)
+def a_backup_on_a_standbys_machine_is_dialed_too_late(patch):
+    """A stopped standby is dialed less often than a restored backup listens, so that serves beside the original."""
+    _dial_dormant_members_every_two_seconds(patch)
+
+
+@plant_in_servers(
+    "old-copy-sole-voter", finds=rules.SPARES_MAJORITY, pattern="without committed.* has stopped", seed=40
+)
+def a_copy_of_the_only_voter_stops_newer_voters(patch):
+    """It elects itself at once, instead of waiting to hear whether voters were added since the copy was made."""
+    listening_ticks = Raft.listening_ticks.fget
+    patch.setattr(Raft, "listening_ticks", property(lambda raft: len(raft.view.voting) != 1 and listening_ticks(raft)))
+
+
+@plant_in_servers("old-copy-sole-voter", finds=rules.SPARES_MAJORITY, pattern="without committed", seed=74)
+def a_copy_of_the_only_voter_serves_beside_a_later_voter(patch):
+    """It polls only the nodes whose reports it accepts, and so none that was added since the copy was made."""
+    met, heard = OldCopyGuard.met, OldCopyGuard.heard
+
+    def heard_and_met(guard, node, report):
+        heard(guard, node, report)
+        if report is not None:
+            met(guard, node)
+
+    patch.setattr(OldCopyGuard, "met", lambda guard, node: None)
+    patch.setattr(OldCopyGuard, "heard", heard_and_met)
+
+
+@plant_in_servers("no-second-cluster", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=11)
+def a_founder_does_not_outlast_a_dial_that_times_out(patch):
+    """Off loopback, an empty founder listens for 0.5 s, although a dial to a machine that was off can take longer."""
+    patch.setattr(founding, "NETWORK_LISTEN_SECONDS", 0.5)
+
+
+@plant_in_servers("no-second-cluster", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=210)
+def a_restarted_founder_forgets_that_it_was_contested(patch):
+    """A founder that a member has stopped serves again as soon as a supervisor restarts it."""
+    patch.setattr(founding.FounderGuard, "contested", lambda guard, reason: founding.InvalidSettings(reason))
+
+
+@plant_in_servers("founder-is-dialed", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=16)
+def a_dead_connection_hides_a_wiped_founder(patch):
+    """While a vanished member still seems connected, the others break off the handshake with its empty successor."""
+    objection = peer_transport.PeerNetwork.objection
+
+    def early(network, hello):
+        link = network._links.get(hello.node)
+        return objection(network, hello) or (link and link.objection(hello))
+
+    patch.setattr(peer_transport.PeerNetwork, "objection", early)
+
+
+@plant_in_servers("restore-asks", finds=rules.SPARES_MAJORITY, pattern="had refused to serve before", seed=50)
+def a_restored_backup_forgets_its_refusal(patch):
+    """A restored node that has met the original cluster serves at a later start."""
+    patch.setattr(data_directory, "check_not_refused", lambda settings, disk, identity: None)
+    patch.setattr(restore_guard, "store_mark", lambda disk, path, cluster_id, text: None)
+
+
+@plant_in_servers(rules.SPARES_MAJORITY, finds=rules.SPARES_MAJORITY, pattern="serves a restored backup", seed=120)
+def a_restored_backup_ignores_the_original(patch):
+    """A node that was restored from a backup serves, although a member of the original cluster has dialed it."""
+    patch.setattr(restore_guard, "conflict_with", lambda own, original, phase, peers: None)
+
+
+@plant_in_servers(rules.KEEPS_RUNNING, finds=rules.KEEPS_RUNNING, seed=54)
+def empty_newcomers_stop_a_founder(patch):
+    """A founder takes every node that dials it for one with data."""
+    patch.setattr(topology, "meet", lambda own, peer, stance: meeting.meet(own, replace(peer, entries=1), stance))
+
+
+@plant_in_servers(rules.STAYS_OUT, finds=rules.STAYS_OUT, seed=61)
+def a_wiped_node_outlasts_its_removal(patch):
+    """Neither a wiped node nor the leader remembers that it waited to replace the member that was removed."""
+    decide = JoinProtocol._decide
+
+    def forgetful(protocol, node, announce):
+        protocol._successors.clear()
+        return decide(protocol, node, replace(announce, member=False))
+
+    patch.setattr(JoinProtocol, "_decide", forgetful)
+
+
+@plant_in_servers(rules.RECOVERS, finds=rules.RECOVERS, seed=7)
+def an_old_copy_never_counts_again(patch):
+    """A node that was put back from a copy stays marked, although a leader has caught it up."""
+    patch.setattr(Restored, "is_term_current", lambda restored: False)
+
+
+@plant_in_servers("read-waits-for-apply", finds=rules.FRESH_READS, seed=1)
+def a_restarted_node_reads_its_old_state(patch):
+    """A connection's reads are local unless it asks for more."""
+    patch.setattr(connection, "LINEARIZABLE", Freshness(Level.LOCAL))

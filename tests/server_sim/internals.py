@@ -1,0 +1,75 @@
+"""Reads a node's state from its memory, which takes no time and works after a kill.
+
+This is the only module that names a server's internals. They are the same in all releases from 0.10.0 on.
+"""
+
+from typing import NamedTuple
+
+
+class Position(NamedTuple):
+    """A log entry. A greater position belongs to a newer log."""
+
+    term: int = 0
+    index: int = 0
+
+
+class OpenNode:
+    """A node that has opened its directory."""
+
+    def __init__(self, server):
+        self._server, self._node, self._raft = server, server._node, server._node.replica.raft
+        self.cluster_id, self.incarnation = server._directory.identity.cluster_id, self._raft.incarnation
+
+    @classmethod
+    def of(cls, server):
+        return cls(server) if server._node else None
+
+    @property
+    def founding_id(self):
+        """Empty until the node has applied the entry that sets it."""
+        return self._node.replica.machine.founding
+
+    @property
+    def is_running(self):
+        """Whether it has finished starting, and has not begun to stop."""
+        return self._server._readiness is not None and not self._server._stop.is_set()
+
+    @property
+    def is_marked(self):
+        """Whether it takes its directory for an old copy, or would at its next start."""
+        return bool(self._server.old_copy_alarm)
+
+    @property
+    def term(self):
+        return self._raft.term
+
+    @property
+    def leader(self):
+        return self._raft.leader
+
+    @property
+    def configuration(self):
+        return self._raft.view.configuration
+
+    @property
+    def committed(self):
+        return self._position(self._raft.committed)
+
+    @property
+    def persisted(self):
+        return self._position(self._raft.persisted_index)
+
+    def _position(self, index):
+        log = self._raft.log
+        index = max(index, log.begin.index)
+        return Position(log.term_at(index), index)
+
+    def holds(self, position):
+        """Return whether the log has this entry, or has been compacted past it."""
+        log = self._raft.log
+        return log.term_at(position.index) == position.term or Position(log.begin.term, log.begin.index) > position
+
+    def committed_configurations(self, after):
+        """Return the configuration at each committed index above `after` that the log still has."""
+        first = max(after + 1, self._raft.log.begin.index)
+        return [self._raft.membership.at(index) for index in range(first, self.committed.index + 1)]

@@ -1,0 +1,69 @@
+"""Replaces the standard library, and then imports raftkv. This cannot be undone, so use a process of its own."""
+
+import importlib
+import sys
+import tempfile
+
+from tests.server_sim.world import clock, disks, sockets, threads
+from tests.server_sim.world.scheduler import current_process
+
+_PRELOADED = (
+    "encodings.ascii",
+    "encodings.idna",
+    "raftkv.server.server",
+    "raftkv.backup.restore",
+    "raftkv.continuous.replay",
+    "raftkv_cli.main",
+    "raftkv_cli.commands.backup",
+    "raftkv_cli.commands.backup_log",
+    "raftkv_cli.commands.leader",
+    "raftkv_cli.commands.member",
+    "raftkv_cli.commands.recover",
+)
+"""Otherwise the process of each seed would import them."""
+
+
+class _ResolverOfProcess:
+    """Gives each simulated process its own resolver, whose lookups and last known addresses end with it."""
+
+    def __init__(self, kind):
+        self._kind, self._resolvers = kind, {}
+
+    def __getattr__(self, name):
+        if (process := current_process()) not in self._resolvers:
+            self._resolvers[process] = self._kind()
+        return getattr(self._resolvers[process], name)
+
+
+def install():
+    if "raftkv" in sys.modules:
+        raise RuntimeError("raftkv was imported before the simulation, and may have kept the real clock")
+    for part in (clock, threads, sockets, disks):
+        part.install()
+    for name in _PRELOADED:
+        importlib.import_module(name)
+
+    from raftkv.net import resolver
+    from raftkv.server.startup import data_directory
+    from raftkv.storage.disk import Fingerprint, OsDisk
+
+    _replace(resolver.RESOLVER, _ResolverOfProcess(resolver.Resolver))
+    _replace(data_directory.WAL_SETTINGS, data_directory.WalSettings(segment_bytes=disks.SEGMENT_BYTES))
+    OsDisk.fingerprint = lambda disk, path: Fingerprint(disks.change_time(disk.root / path), None)
+
+
+def _replace(old, new):
+    """Replace a constant in every module of raftkv that has imported it."""
+    for name, module in sys.modules.items():
+        if name.startswith("raftkv"):
+            for attribute in [attribute for attribute, value in vars(module).items() if value is old]:
+                setattr(module, attribute, new)
+
+
+def begin_run(seed, root):
+    """Prepare this process for one run, whose files go to the directory `root`."""
+    from raftkv.storage import ephemeral_disk
+
+    clock.seed(seed)
+    ephemeral_disk.IN_MEMORY = root  # an ephemeral node deletes the abandoned directories that it finds there
+    tempfile.tempdir = str(root)
