@@ -185,11 +185,15 @@ class Nemesis:
 
     # Running.
 
-    def run(self, actions: Iterable[Action], seconds: float) -> None:
+    def run(self, actions: Iterable[Action], seconds: float, must_wait: Callable[[], bool] = lambda: False) -> None:
         """Perform `actions` until they run out or `seconds` have passed. Call `heal` afterwards to undo the active
-        ones."""
+        ones. While `must_wait` returns True, faults are undone but none is added."""
         end = time.monotonic() + seconds
         for action in actions:
+            while must_wait():
+                if time.monotonic() >= end:
+                    return
+                self._wait(time.monotonic() + POLL_SECONDS)
             deadline = min(time.monotonic() + TARGET_SECONDS, end)
             while not (done := self.act(action)) and time.monotonic() < deadline:
                 self._wait(time.monotonic() + POLL_SECONDS)

@@ -132,6 +132,10 @@ class Phases(ABC, Generic[_Report]):
         """Return the faults of the seed, given the `kinds` that this machine allows."""
         return draw(self.settings.seed, kinds)
 
+    def _must_wait(self) -> bool:
+        """Return whether the next fault must wait for the clients."""
+        return False
+
     def _injected(self, fault: Fault) -> None:
         """Take note of a fault, if the workload's history has a place for it."""
 
@@ -144,7 +148,8 @@ class Phases(ABC, Generic[_Report]):
         self._skipped += [f"{kind}: {problem}" for kind, problem in problems.items() if problem is not None]
         kinds = [kind for kind in Kind if problems.get(kind) is None]
         began = time.monotonic()
-        nemesis.run(self._draw(kinds) if self._actions is None else self._actions, self.settings.seconds)
+        actions = self._draw(kinds) if self._actions is None else self._actions
+        nemesis.run(actions, self.settings.seconds, self._must_wait)
         self._answered, self._fault_seconds = succeeded(), time.monotonic() - began
         return nemesis
 

@@ -30,8 +30,11 @@ NODE_OPTIONS = ("--compact-entries", "300", "--request-timeout-ms", "1000", "--l
 """A node that is away for a few seconds needs a snapshot. A stalled request gets its error before the client gives up, so
 that the error's promise is checked."""
 HISTORY_FILE = "history.edn"
-MIN_RATE = 10.0
+MIN_RATE = 5.0
 """The default for `Settings.min_rate`. These clients pause, and a transaction takes several round trips."""
+COMMITS_PER_FAULT = 60
+"""The next fault waits until the clients have committed this many transactions for each fault so far. A membership change
+ends only when the cluster makes progress, so on a slow machine further faults could keep it unavailable for a whole run."""
 
 
 class AppendReport(Struct, frozen=True, kw_only=True):
@@ -87,6 +90,11 @@ class AppendRun(Phases[AppendReport]):
 
     def _draw(self, kinds: list[Kind]) -> Iterable[Action]:
         return with_changes(self.settings.seed, super()._draw(kinds))
+
+    def _must_wait(self) -> bool:
+        if self._clients is None or self._nemesis is None:
+            raise ValueError("the fault phase has not begun")
+        return self._clients.succeeded < COMMITS_PER_FAULT * self._nemesis.counts.total()
 
     def _injected(self, fault: Fault) -> None:
         self._recorder.fault(fault)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
@@ -12,8 +14,8 @@ from click.testing import CliRunner, Result
 from raftkv.testing.fault_proxy import Impairment
 from raftkv_cli.chaos.append.clients import TRANSACT
 from raftkv_cli.chaos.append.protocols import PROTOCOLS
-from raftkv_cli.chaos.append.run import AppendRun
-from raftkv_cli.chaos.nemesis import Action, Change
+from raftkv_cli.chaos.append.run import COMMITS_PER_FAULT, AppendRun
+from raftkv_cli.chaos.nemesis import Action, Change, Kind, Nemesis
 from raftkv_cli.chaos.phases import Settings
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
@@ -62,6 +64,18 @@ def test_local_reads_fail_the_check(tmp_path: Path) -> None:
     assert not report.ok
     assert report.findings == []
     assert any(anomaly.name.endswith("-realtime") for anomaly in report.anomalies)
+
+
+@pytest.mark.parametrize("faults", [1, 3])
+def test_a_fault_waits_until_the_clients_have_committed_enough(tmp_path: Path, faults: int) -> None:
+    run = AppendRun(SETTINGS, tmp_path)
+    run._recorder.close()
+    run._clients = SimpleNamespace(succeeded=faults * COMMITS_PER_FAULT - 1)
+    run._nemesis = nemesis = Nemesis(Mock(), Mock(), Mock(), "n3")
+    undo = Mock(return_value=True)
+    nemesis._acts[Kind.DELAY] = lambda rng: undo
+    nemesis.run([Action(Kind.DELAY, 1, 0.0, 0.0)] * 5, 1.0, run._must_wait)
+    assert nemesis.counts.total() == undo.call_count == faults
 
 
 @pytest.fixture
