@@ -31,6 +31,15 @@ def verdict_text(verdict: Verdict) -> str:
     return "\n".join([f"{total:,} transactions ({_counts(verdict.transactions)}): {result}", *_anomaly_lines(verdict)])
 
 
+def unfinished_warning(file: Path, lines: list[int]) -> str:
+    """Return the warning about the invocations on `lines`, the only sign that `file` was cut off between two entries."""
+    others = f", like {len(lines) - 1:,} more" if len(lines) > 1 else ""
+    return (
+        f"warning: {file}:{lines[0]}: this invocation has no outcome and counts as unknown{others}; "
+        "the file may be cut off"
+    )
+
+
 def indented(what: str, lines: list[str]) -> list[str]:
     """Return `lines` as details of the line above, each labelled `what`."""
     return [f"    {what}: {line}" for line in lines]
