@@ -234,12 +234,13 @@ class Members:
         return self.nodes.log_path(name).stat().st_size
 
     def status(self, name: str, timeout_s: float = STATUS_SECONDS) -> ClusterStatus | None:
-        """Return the status from the current process of `name`, or None if it does not answer."""
+        """Return the status from the current process of `name`, or None if it does not answer or is not a member."""
         try:
             status = Admin(self.nodes.spec(name).client).status(timeout_s=timeout_s)
         except (Unreachable, ReplyError):
             return None
-        return status if status.node(name).pid == self.nodes.running[name].pid else None
+        pid = self.nodes.running[name].pid
+        return status if any(node.name == name and node.pid == pid for node in status.nodes) else None
 
     def leader(self) -> str | None:
         """Return the leader of the newest term known to any node that is up."""

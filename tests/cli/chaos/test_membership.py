@@ -8,10 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftkv.admin.cluster import Admin
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv_cli.chaos import membership
 from raftkv_cli.chaos.membership import Removal, Replacement
 from raftkv_cli.chaos.nemesis import Change, Kind, draw, with_changes
+from raftkv_cli.chaos.nodes import Members
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no SIGSTOP")
 
@@ -73,6 +75,19 @@ def test_a_wiped_node_is_not_recovered_before_it_was_admitted(monkeypatch: pytes
     cluster.shows("follower", NEW_PID)
     assert change.advance()
     assert cluster.done == ["kill", "wipe and join n1", "replace", "replace"]
+
+
+def test_a_leader_that_has_removed_itself_has_no_status(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The followers still name it as their leader, but it no longer lists itself."""
+    status = ClusterStatus("c", "n1", 1, [NodeStatus("n2", "follower", NEW_PID, membership="voter")])
+    monkeypatch.setattr(Admin, "status", lambda admin, timeout_s: status)
+    specs = {name: SimpleNamespace(name=name, client="127.0.0.1:1") for name in ("n1", "n2")}
+    running = {"n1": SimpleNamespace(pid=OLD_PID, exit_code=None), "n2": SimpleNamespace(pid=NEW_PID, exit_code=None)}
+    members = Members(SimpleNamespace(specs=list(specs.values()), spec=specs.get, running=running))
+    members.down.clear()
+    members.changing.add("n1")
+    assert members.leader() == "n1"
+    assert membership.leader_status(members) is None
 
 
 def test_changes_come_early_and_leave_the_other_faults_of_a_seed_alone() -> None:
