@@ -144,6 +144,19 @@ def a_dead_connection_hides_a_wiped_founder(patch):
     patch.setattr(peer_transport.PeerNetwork, "objection", early)
 
 
+@plant_in_servers("founder-is-dialed", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=3114)
+def a_moved_founder_is_dialed_at_its_first_address(patch):
+    """A node without a leader returns to the address through which it joined, although that member has moved."""
+    tick = JoinProtocol.tick
+
+    def keeping_contacts(protocol, now_ms):
+        contacts = protocol.contacts
+        tick(protocol, now_ms)
+        protocol.contacts = contacts
+
+    patch.setattr(JoinProtocol, "tick", keeping_contacts)
+
+
 @plant_in_servers("restore-asks", finds=rules.SPARES_MAJORITY, pattern="had refused to serve before", seed=50)
 def a_restored_backup_forgets_its_refusal(patch):
     """A restored node that has met the original cluster serves at a later start."""

@@ -37,6 +37,13 @@ def test_a_wiped_founder_is_found_while_its_vanished_predecessor_still_seems_con
     assert "excused" not in done.stdout
 
 
+def test_a_wiped_founder_is_found_at_the_address_to_which_it_has_moved():
+    grown = "network lan; install n1; install n2; found n1; start n2; repair; close n1; move n1; start n1; repair"
+    done = simulate("--script", f"{grown}; kill n1; pause 7; wipe n1; start n1; pause 5", "--seeds", 2)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "excused" not in done.stdout
+
+
 def test_the_seeds_draw_every_step():
     scripts = [draw_script(seed, simulated=True) for seed in range(300)]
     drawn = {step.split()[0] for script in scripts for step in script.split(";")}
