@@ -36,8 +36,9 @@ class Witnesses:
     def all(self):
         return [process.name for process in self._processes]
 
-    def with_leader(self):
-        return [process.name for process in self._led]
+    def with_leader(self, *, asked=False):
+        """With `asked`, leave out those that the starting node does not contact by itself."""
+        return [process.name for process in self._led if not asked or self._asks(process.host)]
 
     def newer_than(self, position):
         """Return the configuration of each witness whose log is newer than `position`."""
