@@ -10,7 +10,13 @@ import pytest
 
 from raftkv.codec.peer_messages import Announce, AnnounceResponse, Verdict
 from raftkv.errors import Corrupt
-from raftkv.membership.join import ANNOUNCE_INTERVAL_MS, ELECTABILITY_CHECK_MS, JoinProtocol, MemberInfo
+from raftkv.membership.join import (
+    ANNOUNCE_INTERVAL_MS,
+    ELECTABILITY_CHECK_MS,
+    LEADERLESS_ANNOUNCE_MS,
+    JoinProtocol,
+    MemberInfo,
+)
 from raftkv.raft.config import Config
 from raftkv.raft.messages import AppendResponse, Heartbeat
 from raftkv.raft.node import Raft
@@ -139,3 +145,22 @@ def test_replacing_a_wiped_member_is_advised_only_once_the_leader_can_do_it():
     protocol.on_announce("n2", wiped)
     assert [response.verdict for response in responses] == [Verdict.WAIT, Verdict.REFUSED]
     assert ["raftkv member replace n2" in response.reason for response in responses] == [False, True]
+
+
+def test_a_node_without_a_leader_seeks_its_contacts_at_their_last_addresses():
+    """One has moved, and one is no member at present. It may be added again, and be the last one left."""
+    begin = SnapshotMeta(7, 2, JOINED)
+    stored = Stored("n4", 4, HardState(2), begin, (), (), EntryId(7, 2), committed=7, applied=7)
+    raft, sought = Raft(Config(), stored, random.Random(1)), {}
+    protocol = JoinProtocol(
+        SimpleNamespace(node="n4", raft=raft, versions=FixedVersions()),
+        MemberInfo(incarnation=4, peer_address="host:4"),
+        lambda node, value: True,
+        SimpleNamespace(seek=sought.__setitem__),
+        {"n1": "earlier:1", "n9": "host:9"},
+    )
+    raft.step(Heartbeat("n2", "n4", 2, 2, 0, 1))
+    protocol.tick(0)
+    raft.become_follower(3, None)
+    protocol.tick(LEADERLESS_ANNOUNCE_MS)
+    assert sought == {"n1": "host:1", "n9": "host:9"}

@@ -150,7 +150,7 @@ def a_moved_founder_is_dialed_at_its_first_address(patch):
     tick = JoinProtocol.tick
 
     def keeping_contacts(protocol, now_ms):
-        contacts = protocol.contacts
+        contacts = dict(protocol.contacts)
         tick(protocol, now_ms)
         protocol.contacts = contacts
 
