@@ -55,6 +55,7 @@ class _Script:
             steps += self._grow() if number == 0 and rng.random() < 0.85 else rng.choice(moves)()
             steps += rng.choices(([], ["write"], ["settle", "write"], ["settle", "repair"]), (2, 1, 4, 2))[0]
         steps += self._return_first() if self._simulated and rng.random() < 0.15 else []
+        steps += self._bare_majority() if self._simulated and rng.random() < 0.2 else []
         return "; ".join([*steps, "settle", "repair"])
 
     def _setup(self):
@@ -267,6 +268,20 @@ class _Script:
         ways += [self._put_back(host, name) for owner, name in self._copies if owner == host]
         yield from ["repair", *self._stop(self._used), *rng.choice(ways), *self._pause()]
         yield from [*self._starts(self._used), *self._pause(), *self._maybe(0.5, f"start {host}", *self._pause())]
+
+    def _bare_majority(self):
+        """A write reaches only a bare majority, of which one node forgets it. It then meets only those that missed it."""
+        rng = self._rng
+        while len(self._used) < 3:
+            yield from self._grow("join")
+        host, *others = rng.sample(self._used, len(self._used))
+        lagging, holders = others[: len(others) // 2], others[len(others) // 2 :]
+        yield from ["repair", *(f"member promote {one}" for one in self._used), "repair", self._copy(host)]
+        yield from [*self._stop(lagging), "settle", "write", *self._stop([host, *holders])]
+        yield from self._maybe(0.2, f"wipe {host}", f"start {host}") or self._put_back(*self._copies[-1])
+        for _ in range(rng.choice((0, 1, 1, 2))):
+            yield from [*self._pause(), *self._stop([host]), f"start {host}"]
+        yield from [*self._starts(lagging), "settle", *self._pause()]
 
     # The network. A fault lasts until "heal" or "repair".
 

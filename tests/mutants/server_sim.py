@@ -13,6 +13,7 @@ from raftkv.codec import meeting
 from raftkv.membership.join import JoinProtocol
 from raftkv.raft.node import Raft
 from raftkv.raft.restored import Restored
+from raftkv.recovery import old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.router import connection
 from raftkv.router.consistency import Freshness, Level
@@ -186,6 +187,18 @@ def a_wiped_node_outlasts_its_removal(patch):
         return decide(protocol, node, replace(announce, member=False))
 
     patch.setattr(JoinProtocol, "_decide", forgetful)
+
+
+@plant_in_servers(rules.SPARES_MAJORITY, finds=rules.SPARES_MAJORITY, pattern="without committed", seed=93)
+def a_restart_clears_the_mark_of_an_old_copy(patch):
+    """A copy that is restarted before it has caught up votes like any other node."""
+    load_history = old_copy.load_history
+
+    def unmarked(disk):
+        history, evidence = load_history(disk)
+        return replace(history, mark=None), evidence
+
+    patch.setattr(old_copy, "load_history", unmarked)
 
 
 @plant_in_servers(rules.RECOVERS, finds=rules.RECOVERS, seed=7)
