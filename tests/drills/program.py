@@ -40,6 +40,7 @@ class Program:
         self.stack = ExitStack()
         self.acknowledged = []
         """The numbers of the steps that succeeded."""
+        self.is_stepping = False
         self._errors, self._processes = [], []
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -99,6 +100,7 @@ class Program:
             if not self.is_due():
                 continue
             number += 1
+            self.is_stepping = True
             try:
                 self.step(number)
                 self.acknowledged.append(number)
@@ -106,6 +108,7 @@ class Program:
                 if not is_lost_connection(error):
                     self._errors.append(repr(error))
                     traceback.print_exc()
+            self.is_stepping = False
 
     def problems(self):
         found = set(self._errors)

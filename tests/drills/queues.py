@@ -44,7 +44,7 @@ class Queue(Program):
         return lambda: self._newest_done() >= self._goal and (not self.is_idle or self.is_at_rest())
 
     def is_at_rest(self):
-        return self._newest_done() >= max(self.acknowledged, default=0)
+        return not self.is_stepping and self._newest_done() >= max(self.acknowledged, default=0)
 
     def interrupted(self):
         """Return the jobs that the queue has kept since their worker lost its connection."""
@@ -90,10 +90,11 @@ class IdleCelery(BusyCelery):
 class BusyRq(Queue):
     database = 3
     options = "socket_timeout=600&retry_on_timeout=true"
+    flags = ()
 
     def open(self):
         url = f"{self.access.python_url(self.database)}&{self.options}"
-        self.spawn(sys.executable, "-m", "rq.cli", "worker", "default", "--url", url)
+        self._worker = self.spawn(sys.executable, "-m", "rq.cli", "worker", "default", "--url", url, *self.flags)
         self._queue = rq.Queue(connection=self.stack.enter_context(redis.Redis.from_url(url)))
 
     def step(self, number):
@@ -111,10 +112,11 @@ class BusyRq(Queue):
 class IdleRq(BusyRq):
     database, is_idle = 4, True
     options = "socket_timeout=600"
+    flags = ("--verbose",)
 
     def is_at_rest(self):
-        states = [worker.get_state() for worker in rq.Worker.all(queue=self._queue)]
-        return super().is_at_rest() and set(states) == {"idle"}
+        """The worker's state is "idle" too early: it survives a lost connection only once it listens again."""
+        return super().is_at_rest() and "Listening on" in self._worker.output().rpartition("rq_jobs.note(")[2]
 
 
 class BusyBullMq(Queue):
