@@ -72,6 +72,8 @@ def test_a_node_levels_off_under_churn(tmp_path, days):
     for name in set().union(*old):
         if "LOG" in name:  # RocksDB's diagnostic log, whose bound of 1 MiB for each of two files is not scaled
             assert lowest(old, name) < 1.1 * (1 << 20)
+        elif name == "bytes: history":  # it gains a time stamp once, after some seconds
+            assert lowest(old, name) < 100
         else:  # most sizes rise and fall, but steady growth would give a factor of 1.5 here
             assert lowest(old, name) <= 1.25 * max(sample[name] for sample in young), name
 
