@@ -10,8 +10,8 @@ from tests.server_sim.world import tcp
 from tests.server_sim.world.scheduler import Fiber, Process
 
 
-def run(fleet, *words, patience_s):
-    """Run `raftkv WORDS` and return its exit code, or kill it after `patience_s` and return None."""
+def run(fleet, *words, timeout_s):
+    """Run `raftkv WORDS` and return its exit code, or kill it after `timeout_s` and return None."""
     words = [str(word) for word in words]
     process, output, codes = Process("command", fleet.own_machine), io.StringIO(), []
 
@@ -25,7 +25,7 @@ def run(fleet, *words, patience_s):
     Fiber(process, work)
     try:
         with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
-            fleet.wait(lambda: codes, patience_s)
+            fleet.wait(lambda: codes, timeout_s)
     finally:
         process.is_alive = False
         tcp.end_process(process, closes=True)

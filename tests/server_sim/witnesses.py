@@ -1,7 +1,7 @@
 """Finds the members that a starting node must meet before it leads.
 
 A *witness* runs with the cluster's data, has a working link to the node from its start on, and one of the two has the
-other's address. This depends only on the surroundings, and never on whether a dial was made in time.
+other's address. This depends only on the environment, and never on whether a dial was made in time.
 """
 
 from tests.server_sim.ledger import member_named
