@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+import threading
 import time
 from array import array
 from collections import UserDict
@@ -147,16 +148,27 @@ def test_a_program_leaves_the_comparison_to_the_caller(node, name):
 
 
 @pytest.mark.long
-def test_a_snapshot_is_not_uploaded_before_its_state_is_confirmed(node, name):
+def test_a_snapshot_is_not_uploaded_before_its_state_is_confirmed(node, name, monkeypatch):
     """A changed program takes one between a call and its receipt."""
     with Till.replicated(node, name) as old, Doubling.replicated(node, name) as new:
         before = node.client.get(f"{name}:checkpoint")
+        saving, recorded, append_upkeep = threading.Event(), threading.Event(), new._replica._journal.append_upkeep
+
+        def append_upkeep_later(*arguments):
+            """The first receipt counts, and the thread that saves would write its own without `_recording`."""
+            saving.set()
+            recorded.wait(10)
+            return append_upkeep(*arguments)
+
+        monkeypatch.setattr(new._replica._journal, "append_upkeep", append_upkeep_later)
         with old._replica._recording, new._replica._recording:
             call = msgspec.structs.replace(old._replica._state.call("add", (5,), {}), id=b"call", checked=True)
             old._replica._follower.call(msgspec.msgpack.encode(call), 10)
             assert new.consistent().read() == 10
             new._replica._follower.take_snapshot()
+            assert saving.wait(10)
             old._replica._record(b"call", time.monotonic() + 10)
+            recorded.set()
         eventually(lambda: has_stopped(new))
         assert node.client.get(f"{name}:checkpoint") == before
 
