@@ -7,8 +7,6 @@ from tests.documents.markdown import prose
 from tests.documents.pages import ROOT
 
 EXEMPT = {
-    "docs/operations/upgrade-notes.md",
-    "docs/operations/older-upgrades.md",
     "docs/reference/public-api.md",  # says from which release on the promise has held
     "docs/performance.md",  # labels each figure with the release that was measured
 }

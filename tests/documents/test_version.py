@@ -9,7 +9,7 @@ import raftkv
 from tests.documents.pages import ROOT
 
 PLACES = ("*.md", "Makefile", ".ci/*", ".github/**/*", "deploy/**/*", "docs/**/*.md", "tests/deploy/**/*")
-ABOUT_OLDER_RELEASES = ("CHANGELOG.md", "upgrade-notes.md", "older-upgrades.md")
+ABOUT_OLDER_RELEASES = ("CHANGELOG.md", "UPGRADING.md")
 IMAGE_OR_CHART = re.compile(rb"(?:raftkv:|name: raftkv, version: )(\d+\.\d+\.\d+[\w.]*)")
 
 
