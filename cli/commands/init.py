@@ -2,12 +2,13 @@
 
 Each node gets a directory that is complete by itself, with relative paths, so it can be copied to any place on the
 node's machine. The CA's key stays outside those directories. Nodes that are added later take the cluster's settings
-from the earlier nodes' files, and avoid their ports and data directories.
+and the files that those name from the earlier nodes, and avoid their ports and data directories.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import secrets
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -16,12 +17,14 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from raftkv.backup.encryption import check_passphrase
 from raftkv.backup.location import check_location
 from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Tuning, user_fields
 from raftkv.text.files import read_bytes
 from raftkv.text.terminal import CONTROLS
+from raftkv_cli.commands.init_files import SHARED_FILES, further_files, holds, outdated_files, settings_left_out
 from raftkv_cli.commands.init_plan import (
     ADMIN_OFFSET,
     LOOPBACK,
@@ -31,13 +34,13 @@ from raftkv_cli.commands.init_plan import (
     plan_nodes,
     read_written,
 )
+from raftkv_cli.commands.node import read_passphrase
 from raftkv_cli.commands.tls import days_option, directory_argument, listed, quoted
 from raftkv_cli.config.options import AddressType, NameType, warn_of_ignored
-from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType
+from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, UserPath
 from raftkv_cli.hints import shell_word
 
-_SHARED_FILES: Final = ("ca.crt", "secret", "password")
-"""The files of which every node gets a copy."""
+_KEY_FILE: Final = "backup.key"
 _LOCAL_HOSTS: Final = (LOOPBACK, "localhost", "::1")
 _LOG_SETTING: Final = next(one.about for one in user_fields(Tuning) if one.name == "backup_log_ms")
 
@@ -56,16 +59,14 @@ def _toml(comment: str, settings: Mapping[str, object], members: Sequence[Planne
 def _node_settings(
     node: PlannedNode, nodes: Sequence[PlannedNode], data_dir: str, written: Written, join: Address | None
 ) -> bytes:
-    settings = {
+    settings: dict[str, object] = {
         "name": node.name,
         "data_dir": written.data_dir_of(node, nodes, data_dir),
         "client": node.client,
         "peer": node.peer,
         "admin": node.admin,
         "join": join,
-        "secret_file": "secret",
-        "password_file": "password",
-        "tls_ca": "ca.crt",
+        **SHARED_FILES,
         "tls_cert": "node.crt",
         "tls_key": "node.key",
     }
@@ -73,17 +74,28 @@ def _node_settings(
     return _toml("For `raftkv node --config`. Paths are relative to this file.", settings, () if join else nodes)
 
 
-def _backup_settings(backup_to: str | None, log_ms: int | None, *, joins: bool) -> dict[str, object]:
-    if backup_to is None and log_ms is None:
+def _backup_settings(
+    backup_to: str | None, log_ms: int | None, key_file: Path | None, *, joins: bool
+) -> dict[str, object]:
+    if backup_to is None and log_ms is None and key_file is None:
         return {}
     if joins:
         raise InvalidSettings("with --join, the nodes get the others' backup settings; omit the backup options")
     if backup_to is None:
-        raise InvalidSettings("--backup-log-ms needs --backup-to")
+        raise InvalidSettings(f"{'--backup-log-ms' if log_ms else '--backup-key-file'} needs --backup-to")
     check_location(backup_to, what="--backup-to")
     if CONTROLS.search(backup_to) or not ("://" in backup_to or backup_to.startswith(("/", "~"))):
         raise InvalidSettings("--backup-to must be a URL or an absolute path, so that all nodes use one place")
-    return {"backup_to": backup_to, "backup_log_ms": log_ms}
+    warn_of_ignored("backup_key_file")
+    return {"backup_to": backup_to, "backup_log_ms": log_ms, "backup_key_file": _KEY_FILE if key_file else None}
+
+
+def _passphrase_file(key_file: Path | None) -> dict[str, bytes]:
+    """Return each node's copy of `key_file` by its name; nothing without one."""
+    if (passphrase := read_passphrase(key_file, what="--backup-key-file")) is None:
+        return {}
+    check_passphrase(passphrase, what="--backup-key-file")
+    return {_KEY_FILE: passphrase + b"\n"}
 
 
 @click.command()
@@ -109,7 +121,7 @@ def _backup_settings(backup_to: str | None, log_ms: int | None, *, joins: bool) 
     "--join",
     type=AddressType(),
     help="Add nodes to the cluster that DIR was written for. They join it through this peer address, and get the "
-    "settings that its nodes have in common.",
+    "settings that its nodes have in common, with the files that those name.",
 )
 @click.option(
     "--alias",
@@ -129,6 +141,11 @@ def _backup_settings(backup_to: str | None, log_ms: int | None, *, joins: bool) 
     type=Milliseconds(_LOG_SETTING.minimum, _LOG_SETTING.maximum),
     help="Also upload new writes there at this interval, such as 1s.",
 )
+@click.option(
+    "--backup-key-file",
+    type=UserPath(dir_okay=False),
+    help=f"Encrypt the backups with the passphrase in this file. Each node gets a copy, {_KEY_FILE}.",
+)
 @days_option
 def init(
     directory: Path,
@@ -140,6 +157,7 @@ def init(
     aliases: tuple[str, ...],
     backup_to: str | None,
     backup_log_ms: int | None,
+    backup_key_file: Path | None,
     days: int,
 ) -> None:
     """Write the settings and credentials of a secure cluster.
@@ -155,7 +173,7 @@ def init(
     from raftkv.tls import authority
 
     warn_of_ignored("cluster_name", "data_dir", "join")
-    backup = _backup_settings(backup_to, backup_log_ms, joins=join is not None)
+    backup = _backup_settings(backup_to, backup_log_ms, backup_key_file, joins=join is not None)
     written = Written() if join is None else read_written(directory)
     nodes = plan_nodes(listed(first, more, option="--node"), written.nodes)
     if cluster_name is not None and written.common.setdefault("cluster_name", cluster_name) != cluster_name:
@@ -176,10 +194,10 @@ def init(
             "password": f"{secrets.token_hex(24)}\n".encode(),
             "client.toml": _toml("For `raftkv COMMAND --config`.", client | {"password_file": "password"}),
         }
-        shared = {name: files[name] for name in _SHARED_FILES}
+        shared = {name: files[name] for name in SHARED_FILES.values()} | _passphrase_file(backup_key_file)
     else:
         ca, files = authority.load_authority(directory), {}
-        shared = {name: read_bytes(directory / name, what="the cluster's file") for name in _SHARED_FILES}
+        shared = {name: read_bytes(directory / name, what="the cluster's file") for name in SHARED_FILES.values()}
     written.common |= backup  # not in client.toml, because the URL may hold a password
     for node in nodes:
         own = authority.issue(ca, node.name, [node.client.host, *aliases, "localhost", LOOPBACK], days).files("node")
@@ -192,12 +210,29 @@ def init(
         )
     authority.write_new_files(directory, files)
     _print_next_steps(directory, nodes, joins=join is not None)
+    if backup_key_file is not None:
+        click.echo("Keep a copy of the backups' passphrase outside the cluster: nothing can be restored without it.")
     if join is not None:
-        servers = ",".join(dict.fromkeys(str(node.client) for node in (*written.nodes, *nodes)))
-        click.echo(
-            f"So that commands also work without the earlier nodes, put this in {quoted(directory / 'client.toml')}:"
-        )
-        click.echo(f"  server = {json.dumps(servers)}")
+        _finish_join(directory, written, nodes, shared)
+
+
+def _finish_join(directory: Path, written: Written, nodes: Sequence[PlannedNode], shared: Mapping[str, bytes]) -> None:
+    """Copy the other files that the new nodes' settings name, and say what is left to the operator."""
+    from raftkv.tls.authority import write_new_files
+
+    servers = ",".join(dict.fromkeys(str(node.client) for node in (*written.nodes, *nodes)))
+    click.echo(
+        f"So that commands also work without the earlier nodes, put this in {quoted(directory / 'client.toml')}:"
+    )
+    click.echo(f"  server = {json.dumps(servers)}")
+    files, warnings = further_files(directory, written, nodes)
+    for path, data in files.items():
+        if not os.path.lexists(path):
+            write_new_files(path.parent, {path.name: data})
+        elif not holds(path, data):
+            warnings.append(f"{quoted(path)} differs from the earlier nodes' file of that name, and is not overwritten")
+    for warning in (*outdated_files(directory, written, shared), *settings_left_out(directory, written), *warnings):
+        click.echo(f"warning: {warning}", err=True)
 
 
 def _print_next_steps(directory: Path, nodes: Sequence[PlannedNode], *, joins: bool) -> None:

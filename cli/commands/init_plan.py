@@ -50,6 +50,8 @@ class Written:
 
     nodes: list[PlannedNode] = field(default_factory=list)
     data_dirs: dict[PlannedNode, str] = field(default_factory=dict)
+    documents: dict[Path, dict[str, object]] = field(default_factory=dict)
+    """The contents of each node's settings file."""
     common: dict[str, object] = field(default_factory=dict)
     """The settings on which the nodes agree, other than those that identify or locate a node."""
 
@@ -78,7 +80,7 @@ def read_written(directory: Path) -> Written:
     """
     written, documents = Written(), []
     for path in sorted(path for path in directory.glob("*/raftkv.toml") if os.access(path, os.R_OK)):
-        document = read_toml(path)
+        document = written.documents[path] = read_toml(path)
         node = PlannedNode(path.parent.name, Address.parse(str(document.get("client")), what=f"client in {path}"))
         written.nodes.append(node)
         if "data_dir" in document:

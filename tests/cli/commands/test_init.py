@@ -222,3 +222,91 @@ def test_the_printed_settings_file_exists_where_the_node_runs(tmp_path, host, st
     file = printed.partition("raftkv node --config ")[2].split()[0]
     with (tmp_path / start_in / file).open("rb") as settings:
         assert tomllib.load(settings)["name"] == "n1"
+
+
+PASSPHRASE = b"a passphrase of enough bytes\n"
+
+
+def init_with_key(tmp_path, key=PASSPHRASE):
+    (tmp_path / "key").write_bytes(key)
+    options = "--backup-to", "/backups", "--backup-key-file", tmp_path / "key"
+    return run("init", tmp_path / "prod", "--node", "n1=10.0.0.1", "n2=10.0.0.2", *options)
+
+
+def join(tmp_path):
+    result = run("init", tmp_path / "prod", "--node", "n3=10.0.0.3", "--join", "10.0.0.1:7101")
+    assert result.exit_code == 0, result.output
+    return result.stderr
+
+
+def change_settings(tmp_path, old, new, names=("n1", "n2")):
+    for name in names:
+        file = tmp_path / "prod" / name / "raftkv.toml"
+        file.write_text(file.read_text().replace(old, new))
+
+
+@pytest.mark.parametrize("saved", [PASSPHRASE, PASSPHRASE.replace(b"\n", b"\r\n").decode().encode("utf-16")])
+def test_first_and_added_nodes_get_a_private_copy_of_the_passphrase(tmp_path, saved):
+    assert init_with_key(tmp_path, saved).exit_code == 0
+    assert join(tmp_path) == ""
+    for name in ("n1", "n2", "n3"):
+        file = tmp_path / "prod" / name / settings_of(tmp_path / "prod", name)["backup_key_file"]
+        assert (file.read_bytes(), stat.S_IMODE(file.stat().st_mode)) == (PASSPHRASE, 0o600)
+    before = contents(tmp_path / "prod")
+    assert init_with_key(tmp_path, b"another passphrase, as long").exit_code == 2
+    assert contents(tmp_path / "prod") == before
+
+
+@pytest.mark.parametrize(
+    ("key", "more"),
+    [("short", "--backup-to /b"), ("missing", "--backup-to /b"), (".", "--backup-to /b"), ("good", "")],
+)
+def test_an_unusable_passphrase_writes_nothing(tmp_path, key, more):
+    (tmp_path / "short").write_text("short")
+    (tmp_path / "good").write_bytes(PASSPHRASE)
+    result = run("init", tmp_path / "prod", "--node", "n1=h", "--backup-key-file", tmp_path / key, *more.split())
+    assert (result.exit_code, "--backup-key-file" in result.stderr, (tmp_path / "prod").exists()) == (2, True, False)
+
+
+def test_added_nodes_get_every_file_that_the_settings_name(tmp_path):
+    init_with_key(tmp_path)
+    change_settings(tmp_path, "tls_ca =", 'second_secret_file = "keys/next/secret"\ntls_ca =')
+    (tmp_path / "prod/n2/keys/next").mkdir(parents=True)
+    (tmp_path / "prod/n2/keys/next/secret").write_text("the secret after the rotation")
+    assert join(tmp_path) == ""
+    checked = run("config", "check", "--config", shutil.move(tmp_path / "prod/n3", tmp_path) + "/raftkv.toml")
+    assert checked.exit_code == 0, checked.output
+
+
+@pytest.mark.parametrize(
+    ("changed", "named"),
+    [
+        pytest.param({"n1/backup.key": None, "n2/backup.key": None}, "n3/backup.key", id="missing"),
+        pytest.param({"n1/backup.key": "the next passphrase"}, "n3/backup.key", id="copies differ"),
+        pytest.param({"n3/backup.key": "put there earlier"}, "n3/backup.key", id="exists"),
+        pytest.param({"n1/secret": "rotated", "n2/secret": "rotated"}, "prod/secret", id="outdated"),
+        pytest.param({"n1/raftkv.toml": None, "n2/raftkv.toml": None}, "backup_to", id="settings moved"),
+    ],
+)
+def test_join_names_a_file_that_it_cannot_supply(tmp_path, changed, named):
+    init_with_key(tmp_path)
+    for name, text in changed.items():
+        file = tmp_path / "prod" / name
+        file.parent.mkdir(exist_ok=True)
+        file.unlink() if text is None else file.write_text(text)
+    assert named in join(tmp_path)
+    assert all(text is None or (tmp_path / "prod" / name).read_text() == text for name, text in changed.items())
+
+
+@pytest.mark.parametrize("path", ["/etc/raftkv/backup.key", "~/backup.key", "../backup.key"])
+def test_join_names_a_file_outside_the_nodes_directory(tmp_path, path):
+    init_with_key(tmp_path)
+    change_settings(tmp_path, '"backup.key"', f'"{path}"')
+    assert path in join(tmp_path)
+    assert settings_of(tmp_path / "prod", "n3")["backup_key_file"] == path
+
+
+def test_join_names_a_backup_setting_that_it_leaves_out(tmp_path):
+    init_with_key(tmp_path)
+    change_settings(tmp_path, "/backups", "/moved", names=["n1"])
+    assert "no backup_to" in join(tmp_path)
