@@ -50,7 +50,7 @@ def _summary(results: Results) -> str:
 def _section(section: Section) -> str:
     parts = [f"<h2>{escape(section.title)}</h2>"]
     if section.table:
-        parts.append(f"<table><tr>{_elements('th', ['', '', *section.table.systems])}</tr>")
+        parts.append(f"<table><tr>{_elements('th', ['', '', *section.table.headings()])}</tr>")
         parts += [*(f"<tr>{_elements('td', row)}</tr>" for row in section.table.rows), "</table>"]
     if section.lines:
         parts.append(f"<ul>{_elements('li', (line.replace('**', '') for line in section.lines))}</ul>")

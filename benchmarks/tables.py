@@ -27,6 +27,15 @@ class Table(NamedTuple):
     systems: list[str]
     rows: list[list[str]]
 
+    def headings(self, separator: str = " ") -> list[str]:
+        """Return the heading of each system's column. If the column has ratios, its heading says what they divide."""
+        return [
+            f"{system}{separator}[{REFERENCE} ÷ {system}]"
+            if any(row[column].endswith("]") for row in self.rows)
+            else system
+            for column, system in enumerate(self.systems, start=2)
+        ]
+
 
 def tables(results: Results) -> list[Table]:
     """Return the figures of all scenarios as tables."""

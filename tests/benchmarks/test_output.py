@@ -35,6 +35,11 @@ def test_no_row_of_a_wide_table_wraps(screen):
     assert sum(row.count("[1.00]") for row in rows) == len(systems) - 1
 
 
+def test_a_terminal_names_the_ratio_below_its_system(screen):
+    terminal.print_results(results(18.0))
+    assert re.search(r"Redis *\n +raftkv +\[raftkv ÷ Redis\] *\n.*\nSET, 1 client .* 100\* \[0\.18\]", screen())
+
+
 def test_a_long_title_does_not_shrink_the_progress_bar(screen):
     with terminal.progress(1) as progress:
         progress.start_trial("A long title " * 10, "raftkv", "round 1 of 2")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import msgspec
@@ -29,6 +30,24 @@ def test_a_table_has_medians_spreads_and_ratios() -> None:
     assert table.systems == ["raftkv", "Redis"]
     assert table.rows[0] == ["SET, 1 client", "/s", "200 ±10%", "100* [2.00]"]
     assert table.rows[2] == ["SET, 8 clients", "/s", "1,600 ±10%", "800* [2.00]"]
+
+
+def test_a_heading_says_what_the_ratios_in_its_column_divide() -> None:
+    """The tables of the load generator's cores have no ratios."""
+    run = results(200.0)
+    headings = [line for line in markdown(run, []).splitlines() if line.startswith("|  |")]
+    assert headings == ["|  |  | raftkv | Redis [raftkv ÷ Redis] |", "|  |  | raftkv | Redis |"]
+    assert html(run, []).count("<th>Redis [raftkv ÷ Redis]</th>") == 1
+
+
+@pytest.mark.long
+def test_the_published_reports_show_their_results_in_the_current_form() -> None:
+    reports = sorted((Path(__file__).parents[2] / "benchmarks/reference").rglob("report.md"))
+    assert reports
+    for report in reports:
+        published = report.read_text(encoding="utf-8")
+        plots = [Path(name) for name in re.findall(r"\]\((\S+\.png)\)", published)]
+        assert published == markdown(read(report.with_name("results.json")), plots), report
 
 
 def test_results_are_read_as_they_were_written(tmp_path: Path) -> None:
