@@ -12,7 +12,10 @@ from raftkv_bench.scenarios import System
 
 BUSY_CORES = 0.5
 _TOOLS = {"raftkv": ("redis-benchmark", "redis-benchmark"), "etcd": ("benchmark", "etcd's `benchmark`")}
-_PACKAGES = (("hdrh", "hdrhistogram", "latency at a fixed rate"), ("matplotlib", "matplotlib", "plots"))
+_PACKAGES = {
+    "hdrh": "this run will not measure latency at a fixed rate; for that, run pip install hdrhistogram and start again",
+    "matplotlib": "for plots, run pip install matplotlib",
+}
 
 
 def missing(systems: Sequence[System]) -> list[str]:
@@ -23,7 +26,7 @@ def missing(systems: Sequence[System]) -> list[str]:
             lines.append(f"{system.name} is skipped: {why}")
         elif (tool := _TOOLS.get(system.name)) and shutil.which(tool[0]) is None:
             lines.append(f"{tool[1]} not found; {system.name}'s throughput is measured with the built-in generator")
-    return lines + [f"for {use}, run pip install {name}" for module, name, use in _PACKAGES if not find_spec(module)]
+    return lines + [line for module, line in _PACKAGES.items() if not find_spec(module)]
 
 
 def warnings() -> list[str]:

@@ -53,6 +53,18 @@ def test_reports_are_written_without_matplotlib(tmp_path: Path, monkeypatch: pyt
     assert {path.name for path in tmp_path.iterdir()} == {"results.json", "report.md", "report.html"}
 
 
+@pytest.mark.long
+def test_quick_asks_for_hdrhistogram_before_its_first_round(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "hdrh", None)
+    monkeypatch.setattr(command, "interrupt_on_termination", lambda: None)  # keep pytest's signal handlers
+    options = ["--scenario", "fixed rate", "--system", "null", "--output", str(tmp_path)]
+    done = CliRunner().invoke(command.bench, ["quick", *options])
+    before, first_round, _ = done.stderr.partition("round 1 of")
+    assert (done.exit_code, bool(first_round)) == (0, True)
+    assert "will not measure latency at a fixed rate" in before
+    assert "pip install hdrhistogram" in before
+
+
 @pytest.mark.parametrize(("samples", "count"), [([], 0), ([1.9, 0.1], 0), ([1.0, 1.2], 1)])
 def test_a_busy_machine_is_reported(monkeypatch: pytest.MonkeyPatch, samples: list[float], count: int) -> None:
     """A short burst causes no warning."""
