@@ -21,6 +21,7 @@ COMMITS = {
     "0.9.0": "d3f578b5",
     "0.10.0": "f02efab4",
     "0.11.0": "0ae968dc",
+    "0.12.0": "cd7d2b69",
 }
 MACHINE_VERSIONS = {
     "0.1.0": 1,
@@ -35,6 +36,7 @@ MACHINE_VERSIONS = {
     "0.9.0": 8,
     "0.10.0": 8,
     "0.11.0": 8,
+    "0.12.0": 8,
 }
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
