@@ -34,11 +34,24 @@ from msgspec import Struct
 
 RECOVERY_ADVICE = (
     "To recover: do not delete or edit individual files. Either restore the whole data directory from a copy that "
-    "was taken while the node was stopped and has missed no write since, or move the directory away and start the "
-    "node with an empty one. An empty node gets all data from the other nodes, and votes again once it has been "
-    "replaced as a member"
+    "was taken while the node was stopped and has missed no write since, or move the directory away. If the cluster "
+    "has other nodes, start this one empty: it gets all data from them, and votes again once it has been replaced as "
+    "a member. Otherwise restore a backup"
 )
 """Advice for the operator, appended to the message of a `Corrupt` error that the node cannot repair."""
+
+SOLE_NODE_ADVICE = (
+    "To recover: do not delete or edit individual files. This directory has never known another member, so an empty "
+    "node would start without the data. Move the directory away, and restore a backup with `raftkv backup restore`, "
+    "or put back a whole copy that was taken while the node was stopped"
+)
+"""Replaces `RECOVERY_ADVICE` at the start of a node that has always been alone."""
+
+MISSING_LOG_CAUSES = (
+    "Files named *.log hold the node's data. They are usually lost to a rule in .gitignore, or to a clean-up job that "
+    "takes them for text logs, so keep the data directory out of both"
+)
+"""Precedes the advice if a segment is missing."""
 
 
 class FileStatus(enum.Enum):

@@ -40,6 +40,7 @@ from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, Index, Snaps
 from raftkv.storage.disk import Disk, File, TolerantReader
 from raftkv.storage.identity import IDENTITY_PATHS, identity_exists
 from raftkv.storage.recovery_rules import (
+    MISSING_LOG_CAUSES,
     RECOVERY_ADVICE,
     CorruptionAction,
     CorruptionFacts,
@@ -457,11 +458,12 @@ class _Replay:
                 )
         else:
             action, size = SegmentAction.MISSING, 0
+        causes = f"{MISSING_LOG_CAUSES}. " if action is SegmentAction.MISSING else ""
         raise Corrupt(
             f"{path}: {action.value.removeprefix('stop: ')} (it has {size} bytes; {entry.end or entry.capacity} are "
             "expected); "
             f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}. "
-            f"{RECOVERY_ADVICE}"
+            f"{causes}{RECOVERY_ADVICE}"
         )
 
     def _index_batch(self, entry: SegmentEntry, batch: ScannedBatch) -> None:
