@@ -197,3 +197,8 @@ def test_settings_that_no_request_fits_are_refused() -> None:
     """A bound too small for any request is named when the server is made."""
     with pytest.raises(InvalidSettings, match="max_bulk_bytes is 100"):
         ClientServer(Limits(max_request_bytes=100), lambda: 0, lambda: None)
+
+
+def test_an_open_client_port_is_offered_a_password_before_insecure() -> None:
+    with pytest.raises(InvalidSettings, match=r"--password-file.*--insecure"):
+        _settings(client=PUBLIC, cluster=None)
