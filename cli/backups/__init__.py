@@ -2,10 +2,11 @@
 
 ::
 
-    options   the options that all `raftkv backup` commands share
-    location  opening SRC or DEST, and waiting for a store that fails
-    listing   `backup list`
-    export    `backup export`
-    wait      `backup wait`
-    rollback  `backup rollback`
+    options       the options that all `raftkv backup` commands share
+    location      opening SRC or DEST, and waiting for a store that fails
+    listing       `backup list`
+    export        `backup export`
+    wait          `backup wait`
+    rollback      `backup rollback`
+    new_location  the step after a recovery or a restore that would fork the backup
 """

@@ -83,3 +83,19 @@ def test_root_adds_no_backup_that_the_program_could_not_read(backups):
     for path in backups.iterdir():
         os.chown(path, 12345, -1)
     assert "sudo -u '#12345'" in run("rollback", backups, "--yes", exit_code=1)
+
+
+def test_only_a_restore_that_would_fork_the_backup_asks_for_a_new_location(tmp_path, backups):
+    with logging_node(tmp_path / "data", backups) as node:
+        wait_for_backup(node)
+        run("create", tmp_path / "manual", "--server", address(node))
+    [scheduled] = (path for path in backups.iterdir() if (path / "manifest.json").exists())
+
+    def asks(source, directory, *options):
+        place = "--data-dir", tmp_path / directory, "--name", "n1", "--peer", free_address()
+        return "new backup_to" in run("restore", source, *place, *options)
+
+    assert asks(tmp_path / "manual", "a")
+    assert not asks(tmp_path / "manual", "b", "--new-cluster")
+    assert not asks(backups, "c")
+    assert not asks(scheduled, "d")
