@@ -83,6 +83,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
     "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
+    "raftkv/backup/hashes.py": "it resolves the path of the backups, for a report",
     "raftkv/server/startup/preflight.py": "it examines a directory that no node has opened, and changes nothing",
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
     "raftkv/tasks/resources.py": "it reads the limits of the process from /proc and /sys",

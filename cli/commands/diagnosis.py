@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
+from typing import Final
 
 import click
 import msgspec
@@ -15,9 +16,12 @@ from raftkv.admin.diagnosis.doctor import examine
 from raftkv.admin.diagnosis.health import health_of
 from raftkv.admin.sharding.groups import find_groups
 from raftkv.errors import RaftkvError
+from raftkv.text.terminal import printable
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
+
+_NO_BACKUPS: Final = "the cluster makes none by itself; to schedule them, set backup_to on every node"
 
 _timeout_option = click.option(
     "--timeout",
@@ -63,10 +67,14 @@ def doctor(admin: Admin, timeout: float, strict: bool, as_json: bool) -> None:
     are in use, certificates, scheduled backups and the history. In a sharded cluster it checks every group, and that
     the groups reach each other, agree on their users and shared settings, and all have fresh backups if one has.
 
+    It warns of a voter whose backup_to or backup passphrase differs from the others'. It prints a note, which never
+    changes the exit code, if the cluster makes no backups, or if the user may not compare the passphrases.
+
     It asks only the cluster's own nodes, at their client addresses. A port is open if its node
     reports that other machines can reach it without a password, a secret or TLS. Exits with 1 if it finds an error.
     """
-    found = examine(admin, timeout)
+    diagnosis = examine(admin, timeout)
+    found = diagnosis.findings
     if as_json:
         rows = [
             {"check": name, **msgspec.structs.asdict(finding)}
@@ -74,10 +82,14 @@ def doctor(admin: Admin, timeout: float, strict: bool, as_json: bool) -> None:
             for finding in findings
         ]
         print_json({"checks": list(found), "findings": rows})
+        for gap in diagnosis.gaps:
+            click.echo(printable(f"note: {gap}"), err=True)
     else:
         _print(found)
         if found.get("backups") == []:
             _print_possible_loss(admin, timeout)
+        for note in [_NO_BACKUPS] if diagnosis.lacks_backups else diagnosis.gaps:
+            _print_note(note)
     sys.exit(int(any(strict or one.severity == "error" for findings in found.values() for one in findings)))
 
 
@@ -90,6 +102,10 @@ def _print(found: dict[str, list[Finding]]) -> None:
             print_paragraph(f"         next step: {finding.next_step}", indent=11)
 
 
+def _print_note(text: str) -> None:
+    print_paragraph(f"note     backups: {text}", indent=11)
+
+
 def _print_possible_loss(admin: Admin, timeout_s: float) -> None:
     with suppress(RaftkvError):  # the findings are complete without it
         known = admin.status(timeout_s=timeout_s)
@@ -98,4 +114,4 @@ def _print_possible_loss(admin: Admin, timeout_s: float) -> None:
         groups = {f"group {one.name}: ": one.status for one in find_groups(admin, known, timeout_s=timeout_s)}
         for prefix, status in (groups if known.shards else {"": known}).items():
             if status is not None and (summary := backup_summary(admin, status)):
-                print_paragraph(f"note     backups: {prefix}{summary}", indent=11)
+                _print_note(f"{prefix}{summary}")

@@ -5,6 +5,7 @@ manifest        the file that describes a backup and completes it
 pages           the data file: batches of rows, compressed and optionally encrypted
 encryption      keys derived from a passphrase
 location        the directory of a backup, on this machine or at an fsspec URL
+hashes          the hashes by which the nodes' locations are compared
 remote          such a directory in any fsspec file system
 transfers       the limits on the size of a file, the time without progress, and retries
 store_errors    the codes and messages of the stores' errors

@@ -145,6 +145,8 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         refusals: The members that run, but that refuse it or that it refuses, with the reason.
         connected_peers: The nodes that are connected to it, whether or not they report their health.
         other_foundings: The nodes of a separately founded cluster that it is meeting, with what each side holds.
+        backup_location_hashes: Nodes with the same `backup_to` have one of these in common. Empty without that
+            setting, and before release 1.0.
     """
 
     name: str
@@ -179,6 +181,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     refusals: dict[str, str] = {}
     connected_peers: list[str] = []
     other_foundings: dict[str, str] = {}
+    backup_location_hashes: list[str] = []
 
 
 class Step(Struct, frozen=True):

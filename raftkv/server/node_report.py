@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 
+from raftkv.backup.hashes import location_hashes
 from raftkv.codec.status import Listener, NodeReport
 from raftkv.node.assembly import NodeAssembly
 from raftkv.server.backup.schedule import BackupSchedule
@@ -22,6 +23,7 @@ def node_report(
         with contextlib.suppress(OSError):
             total_bytes, _, free_bytes = shutil.disk_usage(settings.data_dir)
     numbers = vars(settings.limits) | vars(settings.tuning)
+    secrets = [settings.secret or b"", *settings.other_secrets()]
     return NodeReport(
         name=settings.name,
         clock_skew_ms=node.clock.skew_ms,
@@ -40,6 +42,7 @@ def node_report(
         backup_interval_ms=None if backups is None else backups.interval_ms,
         last_backup_ms=0 if backups is None else backups.last_success_ms,
         backup_failures=0 if backups is None else backups.failures,
+        backup_location_hashes=[] if backups is None else location_hashes(backups.location_forms, secrets),
         quota_used_bytes=None if settings.tuning.quota_bytes is None else node.replica.space.store_bytes,
     )
 

@@ -120,3 +120,13 @@ def test_doctor_warns_of_a_group_without_the_continuous_backup(make_sharded, tmp
     restart(cluster, "n2", extra=backups)
     assert "has no continuous backup" in run(cluster.url, "doctor")
     run(cluster.url, "health")
+
+
+@pytest.mark.exhaustive
+def test_doctor_warns_of_a_group_that_backs_up_elsewhere(make_sharded, tmp_path):
+    cluster = make_sharded(extra=("--backup-to", str(tmp_path / "backups")))
+    cluster.split()
+    assert "another backup_to" not in run(cluster.url, "doctor")
+    restart(cluster, "n2", extra=("--backup-to", str(tmp_path / "former")))
+    assert "has another backup_to" in run(cluster.url, "doctor")
+    run(cluster.url, "health")

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.backup_settings import differences_between
 from raftkv.admin.diagnosis.checks import CHECKS, Finding, advice_on_connecting, unused_checks
 from raftkv.admin.diagnosis.groups import library_findings, settled, shard_findings, survey_groups
 from raftkv.admin.diagnosis.survey import Survey, survey_nodes
@@ -12,14 +16,29 @@ from raftkv.admin.sharding.groups import FoundGroup, find_groups
 from raftkv.errors import RaftkvError
 
 
-def examine(admin: Admin, timeout_s: float) -> dict[str, list[Finding]]:
-    """Return the findings of each check that applies to the cluster. `timeout_s` limits each request."""
+class Diagnosis(Struct, frozen=True):
+    """The result of all checks.
+
+    Attributes:
+        findings: Those of each check that applies to the cluster.
+        gaps: What the check of the backups could not compare. This is no fault of the cluster.
+        lacks_backups: Nodes were examined, and none of them makes backups.
+    """
+
+    findings: dict[str, list[Finding]]
+    gaps: list[str] = []
+    lacks_backups: bool = False
+
+
+def examine(admin: Admin, timeout_s: float) -> Diagnosis:
+    """Run each check that applies to the cluster. `timeout_s` limits each request."""
     try:
         survey = survey_nodes(admin, timeout_s)
     except RaftkvError as error:
-        return _findings(str(error))
-    groups = [] if survey.split else find_groups(admin, survey.status, timeout_s=timeout_s)
-    return _findings_of_groups(groups, admin, timeout_s) if groups else _findings(survey)
+        return Diagnosis(_findings(str(error)))
+    if groups := [] if survey.split else find_groups(admin, survey.status, timeout_s=timeout_s):
+        return _examine_groups(groups, admin, timeout_s)
+    return Diagnosis(_findings(survey), _gaps([survey]), _lack_backups([survey]))
 
 
 def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
@@ -29,10 +48,27 @@ def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
     return {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
 
 
-def _findings_of_groups(groups: list[FoundGroup], admin: Admin, timeout_s: float) -> dict[str, list[Finding]]:
+def _examine_groups(groups: list[FoundGroup], admin: Admin, timeout_s: float) -> Diagnosis:
     found = {"shards": list(shard_findings(settled(groups, admin, timeout_s), admin.reporter))}
     found["shards"] += library_findings(groups, admin, timeout_s)
-    for name, survey in survey_groups(groups, admin, timeout_s, survey_nodes).items():
+    surveys = survey_groups(groups, admin, timeout_s, survey_nodes)
+    for name, survey in surveys.items():
         for check, findings in _findings(survey).items():
             found.setdefault(check, []).extend(replace(one, problem=f"group {name}: {one.problem}") for one in findings)
-    return found
+    answered = {name: survey for name, survey in surveys.items() if isinstance(survey, Survey)}
+    for difference in differences_between(answered):
+        found["backups"].append(Finding("warning", *difference))
+    return Diagnosis(found, _gaps(answered.values()), _lack_backups(answered.values()))
+
+
+def _gaps(surveys: Collection[Survey]) -> list[str]:
+    by_reason: dict[str, list[str]] = {}
+    for survey in surveys:
+        for name, reason in survey.passphrase_errors.items():
+            by_reason.setdefault(reason, []).append(name)
+    return [f"the passphrase was not compared on {', '.join(names)}: {reason}" for reason, names in by_reason.items()]
+
+
+def _lack_backups(surveys: Collection[Survey]) -> bool:
+    reports = [report for survey in surveys for report in survey.reports.values()]
+    return bool(reports) and not any(report.backup_interval_ms for report in reports)
