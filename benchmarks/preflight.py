@@ -13,7 +13,7 @@ from raftkv_bench.scenarios import System
 BUSY_CORES = 0.5
 _TOOLS = {"raftkv": ("redis-benchmark", "redis-benchmark"), "etcd": ("benchmark", "etcd's `benchmark`")}
 _PACKAGES = {
-    "hdrh": "this run will not measure latency at a fixed rate; for that, run pip install hdrhistogram and start again",
+    "hdrh": "this run will not measure latency at a fixed rate; for that, stop it and run pip install hdrhistogram",
     "matplotlib": "for plots, run pip install matplotlib",
 }
 
