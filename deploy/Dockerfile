@@ -1,5 +1,5 @@
 # Build in the root of the checkout:  docker build -f deploy/Dockerfile -t raftkv:1.0.0 .
-# See docs/operations/deploy.md.
+# See docs/operations/docker.md.
 
 FROM python:3.13-slim AS build
 # Further packages, for example "gcsfs" for backups to Google Cloud Storage. The extra "sftp" adds backups over SFTP.

@@ -5,7 +5,7 @@
 #   docker compose build n1 && docker compose up --detach --wait
 #   sudo sed -i '1i initial_cluster_state = "existing"' prod/*/raftkv.toml    # once the cluster has formed
 #
-# See docs/operations/deploy.md.
+# See docs/operations/docker.md.
 name: raftkv
 
 x-node: &node

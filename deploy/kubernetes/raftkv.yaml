@@ -1,5 +1,5 @@
 # Three nodes with TLS and a password. The secrets raftkv-0, raftkv-1 and raftkv-2 hold the nodes' directories from
-# `raftkv init`. See docs/operations/deploy.md. Generated from deploy/helm/raftkv by `python -m tests.deploy.chart`.
+# `raftkv init`. See docs/operations/kubernetes.md. Generated from deploy/helm/raftkv by `python -m tests.deploy.chart`.
 # A ready pod can be evicted only while all others are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

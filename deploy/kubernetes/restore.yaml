@@ -1,5 +1,5 @@
 # One idle pod on each node's volume, for restoring a backup while the StatefulSet is scaled to 0.
-# See docs/operations/deploy.md.
+# See docs/operations/kubernetes.md.
 apiVersion: v1
 kind: List
 items:

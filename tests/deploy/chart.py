@@ -9,7 +9,7 @@ MANIFEST = CHART.parents[1] / "kubernetes/raftkv.yaml"
 ALERTS = CHART.parents[1] / "monitoring/alerts.yml"
 HEADER = """\
 # Three nodes with TLS and a password. The secrets raftkv-0, raftkv-1 and raftkv-2 hold the nodes' directories from
-# `raftkv init`. See docs/operations/deploy.md. Generated from deploy/helm/raftkv by `python -m tests.deploy.chart`.
+# `raftkv init`. See docs/operations/kubernetes.md. Generated from deploy/helm/raftkv by `python -m tests.deploy.chart`.
 """
 
 

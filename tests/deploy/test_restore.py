@@ -1,7 +1,7 @@
-"""The deployment guide's commands for `initial_cluster_state` and for restoring a backup, on the deployment files' nodes.
+"""The manual's commands for `initial_cluster_state` and for restoring a backup, on the deployment files' nodes.
 
 No supervisor or container engine is involved. The test takes the part of each command that runs on a machine or in a
-container from the guide, and starts and stops the nodes itself.
+container from the manual, and starts and stops the nodes itself.
 """
 
 import re
@@ -15,7 +15,6 @@ import pytest
 
 from raftkv_cli.polling import wait_until
 from tests.deploy.machines import (
-    DEPLOY,
     NEEDS_NAMESPACES,
     Machines,
     compose_nodes,
@@ -24,14 +23,14 @@ from tests.deploy.machines import (
     kubernetes_nodes,
     systemd_nodes,
 )
+from tests.deploy.manual import procedure, restore_command, step
 
-GUIDE = (DEPLOY.parent / "docs/operations/deploy.md").read_text().replace("\\\n", "")
+SYSTEMD_RESTORE = f"sh -c '{step('backup', 'Restore', 'mktemp').strip()}'\n{restore_command('/backups/monday')}"
 
 
-def documented(section, pattern):
-    """Return the words that the first group of `pattern` matches in a section of the guide."""
-    text = GUIDE.partition(f"\n## {section}\n")[2].partition("\n## ")[0]
-    return shlex.split(re.search(pattern, text)[1])
+def documented(script, pattern):
+    """Return the words that the first group of `pattern` matches in the commands of a procedure."""
+    return shlex.split(re.search(pattern, script.replace("\\\n", ""))[1])
 
 
 def test_the_restore_pods_have_the_volumes_and_the_user_of_the_nodes():
@@ -47,19 +46,25 @@ def test_the_restore_pods_have_the_volumes_and_the_user_of_the_nodes():
         name = f"{claim['metadata']['name']}-{stateful_set['metadata']['name']}-{number}"
         assert pod["spec"]["volumes"][0]["persistentVolumeClaim"] == {"claimName": name}
     [source] = node["envFrom"]
-    assert documented("Kubernetes without Helm", r"create configmap (\S+)") == [source["configMapRef"]["name"]]
+    created = documented(procedure("kubernetes", "Without Helm"), r"create configmap (\S+)")
+    assert created == [source["configMapRef"]["name"]]
 
 
 @pytest.mark.exhaustive
 @NEEDS_NAMESPACES
 @pytest.mark.parametrize(
-    ("section", "describe"),
-    [("Docker", compose_nodes), ("systemd", systemd_nodes), ("Kubernetes without Helm", kubernetes_nodes)],
+    ("describe", "installing", "restoring"),
+    [
+        (compose_nodes, procedure("docker", "Compose"), procedure("docker", "Restore a backup")),
+        (systemd_nodes, procedure("deploy", "After the first start"), SYSTEMD_RESTORE),
+        (kubernetes_nodes, procedure("kubernetes", "Without Helm"), procedure("kubernetes", "Restoring without Helm")),
+    ],
+    ids=["compose", "systemd", "manifest"],
 )
-def test_a_backup_is_restored_as_the_guide_says(section, describe):
+def test_a_backup_is_restored_as_the_guide_says(describe, installing, restoring):
     """The emptied nodes found no cluster while they wait, and then join the restored one with unchanged commands."""
     names, hosts, commands, environments, settings, checks = zip(*describe(), strict=True)
-    restore = ["raftkv", *documented(section, r"(backup restore .*)")]
+    restore = ["raftkv", *documented(restoring, r"(backup restore .*)")]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         install(directory, names, hosts, settings)
@@ -82,11 +87,11 @@ def test_a_backup_is_restored_as_the_guide_says(section, describe):
         processes = [start(number, commands[number]) for number in range(3)]
         wait_until_healthy(0)
         if describe is kubernetes_nodes:
-            added.update([documented(section, r"--from-literal=(RAFTKV_\S+)")[0].split("=")])
+            added.update([documented(installing, r"--from-literal=(RAFTKV_\S+)")[0].split("=")])
         else:
             for number in range(3):
                 file = directory / str(number) / settings[number] / "raftkv.toml"
-                subprocess.run([*documented(section, r"(sed -i '.*')"), file], check=True)
+                subprocess.run([*documented(installing, r"(sed -i '.*')"), file], check=True)
         assert client(0, "set", "before", "1") == 0
         assert client(0, "backup", "create", restore[3]) == 0
         assert client(0, "set", "after", "1") == 0
@@ -95,7 +100,7 @@ def test_a_backup_is_restored_as_the_guide_says(section, describe):
         assert [process.wait(60) for process in processes] == [0, 0, 0]
 
         for number in range(3):
-            assert run(number, ["sh", *documented(section, r"(-c '.*mv .*')")]) == 0
+            assert run(number, ["sh", *documented(restoring, r"(-c '.*mv .*')")]) == 0
         processes = [start(number, commands[number]) for number in (1, 2)]
         assert run(0, restore) == 0
         assert not [*directory.glob("[12]/var/lib/raftkv/identity.1"), *directory.glob("[12]/*/*/*/data/identity.1")]

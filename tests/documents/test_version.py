@@ -10,7 +10,7 @@ from tests.documents.pages import ROOT
 
 PLACES = ("*.md", "Makefile", ".ci/*", ".github/**/*", "deploy/**/*", "docs/**/*.md", "tests/deploy/**/*")
 ABOUT_OLDER_RELEASES = ("CHANGELOG.md", "UPGRADING.md")
-IMAGE_OR_CHART = re.compile(rb"(?:raftkv:|name: raftkv, version: )(\d+\.\d+\.\d+[\w.]*)")
+IMAGE_OR_CHART = re.compile(rb"(?:raftkv:|/opt/raftkv-|name: raftkv, version: )(\d+\.\d+\.\d+[\w.]*)")
 
 
 def test_the_package_and_the_chart_have_the_same_version():

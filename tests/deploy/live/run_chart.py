@@ -6,14 +6,15 @@ import redis
 
 from tests.deploy.live.counter import Counter, connect, fill
 from tests.deploy.live.kubernetes import assert_update_waits, start_kubernetes
-from tests.deploy.live.sandbox import chart_manual, until
+from tests.deploy.live.sandbox import until
+from tests.deploy.manual import procedure, step
 
 SERVICE = "raftkv-client.default.svc:7001"
 
 
 def restore(sandbox, kubelet, backup, pause_seconds):
     """Restore behind a DNS cache like that of CoreDNS, and pause after each command that starts a rolling update."""
-    commands = chart_manual("backup restore").replace("NAME", backup.rpartition("/")[2])
+    commands = procedure("kubernetes", "Restoring").replace("NAME", backup.rpartition("/")[2])
     kubelet.dns_cache_seconds = 30
     for command in re.split(r"(?m)^(?=helm|kubectl|for)", commands)[1:]:
         sandbox.run(command)
@@ -28,15 +29,14 @@ def test_chart(sandbox, bucket):
     """A client counts through a kill, a lost volume, an update, growing, shrinking, two restores and a split."""
     kubelet, credentials = start_kubernetes(sandbox), sandbox.directory / "prod"
 
-    def follow(words):
-        sandbox.run(chart_manual(words))
+    def follow(script):
+        sandbox.run(script)
         assert kubelet.failures == []
 
     def status():
         return sandbox.output("kubectl exec raftkv-1 -- raftkv status")
 
-    follow("helm install raftkv")
-    follow("raftkv status")
+    follow(procedure("kubernetes", "Installing"))
     client = sandbox.stack.enter_context(connect(SERVICE, credentials))
     fill(client)
     password = (credentials / "password").read_text().strip()
@@ -49,19 +49,19 @@ def test_chart(sandbox, bucket):
         assert until("the exit", lambda: kubelet.failures).pop() == "raftkv-1 exited with 137"
         until("raftkv-1 to be back", lambda: sandbox.output("kubectl exec raftkv-1 -- raftkv health >&2; echo yes"))
         counter.advances()
-        follow("kubectl delete pvc/")
+        follow(step("kubernetes", "Replacing a lost volume", "kubectl delete"))
         until("raftkv-0 to ask for admission", lambda: "not_admitted" in status())
         (sandbox.directory / "s3.env").write_text(bucket.variables)
-        update, _, wait = chart_manual("s3.env").strip().rpartition("\n")
+        update, _, wait = procedure("kubernetes", "Updating").strip().rpartition("\n")
         sandbox.run(f"{update} --set backup.every=15s")
         assert_update_waits(sandbox, counter)
-        follow("member replace")
+        follow(step("kubernetes", "Replacing a lost volume", "member replace"))
         sandbox.run(wait)
         bucket.next_backup()
 
-        follow("replicas=5")
+        follow(procedure("kubernetes", "Growing"))
         assert status().count(" voter") == 5
-        follow("member demote")
+        follow(procedure("kubernetes", "Shrinking"))
         assert status().count(" voter") == 3
         at_least = counter.value
         backup = bucket.next_backup()
@@ -73,7 +73,7 @@ def test_chart(sandbox, bucket):
     restore(sandbox, kubelet, backup, pause_seconds=0)
     with Counter(client) as restored:
         assert at_least <= restored.value < counter.value
-        follow("shard add")
+        follow(procedure("kubernetes", "Adding a Raft group"))
         restored.advances()
         assert (len(list(client.groups())), client.dbsize()) == (2, 2001)
         sandbox.run("kubectl rollout restart statefulset/g1; kubectl rollout status statefulset/g1")

@@ -4,7 +4,8 @@ import os
 import resource
 
 from tests.deploy.live.counter import Counter, connect, fill
-from tests.deploy.live.sandbox import manual, until
+from tests.deploy.live.sandbox import until
+from tests.deploy.manual import procedure, step
 
 
 def test_compose(sandbox, bucket):
@@ -24,7 +25,7 @@ def test_compose(sandbox, bucket):
     # podman fails if a limit exceeds the machine's own, and its default for processes may.
     files = min(65536, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
     run(rf"sed -i 's/nofile: 65536/nofile: {files}\n    nproc: 4096/' compose.yaml")
-    sandbox.run(manual("Docker", "raftkv init"))
+    sandbox.run(procedure("docker", "Compose"))
 
     client = sandbox.stack.enter_context(
         connect("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003", sandbox.directory / "deploy/prod")
@@ -36,7 +37,7 @@ def test_compose(sandbox, bucket):
         before = inspect(".Id")
         settings = f"{bucket.variables}RAFTKV_BACKUP_TO=s3://backups/raftkv\n"
         (sandbox.directory / "deploy/backup.env").write_text(settings)
-        run(manual("Docker", "backup.env"))
+        run(procedure("docker", "Update the services"))
         assert not set(before) & set(inspect(".Id"))
         bucket.next_backup()
 
@@ -46,17 +47,17 @@ def test_compose(sandbox, bucket):
         counter.advances()
 
         assert inspect(".RestartCount") == ["1", "0", "0"]
-        run(manual("Docker", "volume rm"))
+        run(step("docker", "Replace a lost volume", "volume rm"))
         until("the reason", lambda: "replace" in sandbox.output("podman inspect -f '{{.State.Health}}' raftkv-n3-1"))
         assert inspect(".State.Health.Status")[2] != "healthy"
-        run(manual("Docker", "member replace"))
+        run(step("docker", "Replace a lost volume", "member replace"))
         at_least = counter.value
         backup = bucket.next_backup()
         counter.advances()
         assert inspect(".RestartCount") == ["1", "0", "0"]
 
     bucket.files.get(backup, f"{sandbox.directory}/monday", recursive=True)
-    run(manual("Docker", "backup restore").replace("/backups/monday:/", f"{sandbox.directory}/monday:/"))
+    run(procedure("docker", "Restore a backup").replace("/backups/monday:/", f"{sandbox.directory}/monday:/"))
     with Counter(client) as restored:
         assert at_least <= restored.value < counter.value
         assert client.dbsize() == 2002

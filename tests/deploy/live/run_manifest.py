@@ -2,9 +2,9 @@
 
 from tests.deploy.live.counter import Counter, connect, fill
 from tests.deploy.live.kubernetes import assert_update_waits, start_kubernetes
-from tests.deploy.live.sandbox import ROOT, chart_manual, manual, until
+from tests.deploy.live.sandbox import ROOT, until
+from tests.deploy.manual import procedure, step
 
-SECTION = "Kubernetes without Helm"
 RELEASE_0_4_0 = "ec5a71ed"
 CONFIG = "--config /etc/raftkv/raftkv-1/raftkv.toml"
 
@@ -14,13 +14,13 @@ def test_manifest(sandbox):
     kubelet = start_kubernetes(sandbox, ipv6=True)
 
     def lose_a_volume():
-        sandbox.run(chart_manual("kubectl delete pvc/"))
+        sandbox.run(step("kubernetes", "Replacing a lost volume", "kubectl delete"))
         status = f"kubectl exec raftkv-1 -- raftkv status {CONFIG}"
         until("raftkv-0 to ask for admission", lambda: "not_admitted" in sandbox.output(status))
 
     old = f"git -C {ROOT} show {RELEASE_0_4_0}:deploy/kubernetes/raftkv.yaml"
     sandbox.run(f"{old} | sed 's/replicas: 3/replicas: 0/' | kubectl apply -f -")
-    sandbox.run(manual(SECTION, "raftkv init"))
+    sandbox.run(procedure("kubernetes", "Without Helm"))
     client = sandbox.stack.enter_context(connect("raftkv-client.default.svc:7001", sandbox.directory / "prod"))
     fill(client)
     with Counter(client) as counter:
@@ -34,7 +34,7 @@ def test_manifest(sandbox):
         counter.advances()
         lose_a_volume()
 
-    sandbox.run(manual(SECTION, "backup restore").replace("/backups/monday", "monday"))
+    sandbox.run(procedure("kubernetes", "Restoring without Helm").replace("/backups/monday", "monday"))
     sandbox.run("kubectl rollout status statefulset/raftkv")
     with Counter(client) as restored:
         assert at_least <= restored.value < counter.value

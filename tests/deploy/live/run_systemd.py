@@ -4,7 +4,8 @@ import os
 from pathlib import Path
 
 from tests.deploy.live.counter import Counter, connect, fill
-from tests.deploy.live.sandbox import manual, until
+from tests.deploy.live.sandbox import until
+from tests.deploy.manual import restore_command, step
 
 HIERARCHIES = {"": ("/sys/fs/cgroup/unified", "/sys/fs/cgroup"), "name=systemd": ("/sys/fs/cgroup/systemd",)}
 
@@ -67,11 +68,13 @@ def install(sandbox, bucket):
     sandbox.run("raftkv init prod --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3 --data-dir /var/lib/raftkv")
     (sandbox.directory / "backup.env").write_text(f"{bucket.variables}RAFTKV_BACKUP_TO=s3://backups/raftkv\n")
     machines = [Machine(sandbox, number) for number in (1, 2, 3)]
-    steps = [line for line in manual("systemd", "useradd").splitlines() if "pip install" not in line]
     for machine in machines:
-        machine.run("\n".join(steps).replace("prod/n1", f"prod/{machine.name}"))
+        machine.run(f"cp -r prod/{machine.name} /etc/raftkv")  # the machines have no sshd for the guide's scp
+        machine.run(step("systemd", "Install the service", "useradd"))
+        machine.run(step("deploy", "Deploy", "systemctl start"))
+    sandbox.run(step("deploy", "After the first start", "initial_cluster_state"))
     for machine in machines:
-        machine.run(manual("systemd", "initial_cluster_state"))
+        machine.run(f"cp prod/{machine.name}/raftkv.toml /etc/raftkv/")
     return machines
 
 
@@ -98,7 +101,8 @@ def test_systemd(sandbox, bucket):
     with Counter(client) as counter:
         for machine in machines:
             assert machine.state() == ("active", "0")
-            machine.run(manual("systemd", "EnvironmentFile"))
+            machine.run(step("systemd", "Install the service", "EnvironmentFile"))
+            machine.run("systemctl restart raftkv")
         bucket.next_backup()
         n1.run("systemctl kill --signal KILL --kill-whom main raftkv")
         until("n1 to restart", lambda: n1.state() == ("active", "1"))
@@ -114,10 +118,12 @@ def test_systemd(sandbox, bucket):
         counter.advances()
         assert [machine.state() for machine in machines] == [("active", "1"), ("active", "1"), ("active", "0")]
 
-    steps = manual("systemd", "backup restore").replace("\\\n", "").replace("/backups/", "/mnt/").splitlines()
-    for step, where in zip(steps, (machines, machines, [n1], machines), strict=True):
-        for machine in where:
-            machine.run(step)
+    for words in "systemctl stop", "mktemp":
+        for machine in machines:
+            machine.run(step("backup", "Restore", words))
+    n1.run(restore_command("/mnt/monday"))
+    for machine in machines:
+        machine.run(step("backup", "Restore", "systemctl start"))
     until("all to be ready", lambda: all(machine.state() == ("active", "0") for machine in machines))
     with Counter(client) as restored:
         assert at_least <= restored.value < counter.value

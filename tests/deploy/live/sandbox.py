@@ -1,6 +1,5 @@
-"""Runs shell commands, servers and the manual's code blocks in a scratch directory."""
+"""Runs shell commands and servers in a scratch directory."""
 
-import re
 import subprocess
 import sys
 import time
@@ -19,22 +18,6 @@ def until(what, probe, timeout_s=240):
     found = poll(probe, timeout_s, 1)
     assert found, f"timed out waiting for {what}"
     return found
-
-
-def manual(section, words):
-    """Return the only code block below the heading `section` of the deployment guide that contains `words`."""
-    guide = (ROOT / "docs/operations/deploy.md").read_text()
-    return _code_block(guide.partition(f"\n## {section}\n")[2].partition("\n## ")[0], words)
-
-
-def chart_manual(words):
-    """Return the only code block of the chart's page that contains `words`."""
-    return _code_block((ROOT / "docs/operations/kubernetes.md").read_text(), words)
-
-
-def _code_block(text, words):
-    [block] = [block for block in re.findall(r"(?s)```sh\n(.*?)```", text) if words in block]
-    return block
 
 
 class Sandbox:
