@@ -1,6 +1,6 @@
 """The random operator: it runs real nodes as impatient automation would, and follows the advice that they give.
 
-- `scripts`: draws the steps of a seed, also for `tests.server_sim`.
+- `scripts`: draws the steps of a seed. `tests.server_sim` builds on it.
 - `steps`: carries them out.
 - `commands`: changes the membership, and checks the exit code.
 - `rules`: the rules, and the checks of what nodes do and say.

@@ -1,4 +1,4 @@
-"""The rules, and the checks of what real nodes do and say. Only `tests.server_sim` checks that no read is stale."""
+"""The rules, and the checks of what real nodes do and say. Only `tests.server_sim` checks those after the seventh."""
 
 import re
 
@@ -12,6 +12,11 @@ EXIT_CODE = "exit-code-matches-change"
 RECOVERS = "advice-restores-cluster"
 SPARES_MAJORITY = "copy-spares-majority"
 FRESH_READS = "no-stale-read"
+KEEPS_DATA = "directory-keeps-its-data"
+MARKS_COPY = "old-copy-is-marked"
+RIVAL_STOPS = "reached-rival-stops"
+NEEDS_NO_EXCUSE = "recommended-steps-lose-nothing"
+KNOWN_FAULT = "known-fault"
 
 
 def check_exit(fleet, host):

@@ -1,4 +1,4 @@
-"""Draws the script of a seed, for the operator of real processes or for `tests.server_sim`.
+"""Draws the script of a seed for the operator of real processes. `tests.server_sim.scripts` adds moves to these.
 
 Each seed draws its own mix of moves, because a few moves that repeat reach states that an even mix seldom does.
 """
@@ -7,26 +7,24 @@ from random import Random
 
 HOSTS = ("n1", "n2", "n3", "n4", "n5")
 KINDS = ("", "embedded", "embedded portless", "embedded ephemeral", "embedded ephemeral portless")
-MOVES = range(3, 9)
 
 
-def draw_script(seed, *, syncobj=False, mixed=False, simulated=False):
-    """Return a script. In a `mixed` one, every other host begins with the other release.
-
-    A `simulated` one also has the steps that need control of the network, or a checker that sees into the nodes.
-    """
-    return _Script(Random(seed), syncobj, mixed, simulated).draw()
+def draw_script(seed, *, syncobj=False, mixed=False):
+    """Return a script. In a `mixed` one, every other host begins with the other release."""
+    return Script(Random(seed), syncobj=syncobj, mixed=mixed).draw()
 
 
-class _Script:
+class Script:
     """Each move is a few steps that automation makes together. Half of them wait for their effect."""
 
-    def __init__(self, rng, syncobj, mixed, simulated):
-        self._rng, self._syncobj, self._mixed, self._simulated = rng, syncobj, mixed, simulated
+    LENGTHS, SAVES = range(3, 9), 0.25
+    """The numbers of moves, and the share of the later ones that follow a copy or a backup."""
+
+    def __init__(self, rng, *, syncobj=False, mixed=False):
+        self._rng, self._syncobj, self._mixed = rng, syncobj, mixed
         self._used = list(HOSTS[: rng.choice((1, 1, 1, 1, 2, 2, 3, 3))])
         self._copies, self._backups = [], []
-        self._network = rng.choice(("loopback", "loopback", "lan", "lan", "names")) if simulated else "loopback"
-        self._stops = self._mix("close", "kill", *["vanish"] * (self._network != "loopback"))
+        self._network, self._stops = "loopback", self._mix("close", "kill")
         self._joins = ["render"] if syncobj else self._mix("render", *("join", "standby") * 3)
         self._cares = rng.choice((0.2, 0.6, 0.9))
         """How often the operator first waits for a healthy cluster."""
@@ -41,40 +39,37 @@ class _Script:
 
     def draw(self):
         rng = self._rng
-        steps = [*self._setup(), f"found {' '.join(self._used)}"]
-        kinds = [self._grow, self._shrink, self._restart, self._lose_data, self._rebuild, self._stop, self._render]
-        kinds += [self._command, self._command, self._visit, *[self._switch] * (3 * self._mixed)]
-        kinds += [self._roll_back, *(self._revert, self._restore, self._forget_join, self._night) * 2]
-        kinds += [self._abandon, self._revert_several, self._wait_for_autopilot] * self._simulated
-        faults = self._mix(self._partition, self._delay, self._move, self._unresolve)
+        steps = [*self._setup(), f"found {' '.join(self._used)}", *self._opening()]
+        faults = self._mix(*self._faults())
         fault_rate = rng.choice((0, 0, 0.2, 0.5)) * (self._network != "loopback")
-        moves = self._mix(*kinds)
-        for number in range(rng.choice(MOVES)):
-            steps += self._save() if rng.random() < (0.25 if number else 0.4) else []
+        moves = self._choose_moves()
+        for number in range(rng.choice(self.LENGTHS)):
+            steps += self._save() if rng.random() < (self.SAVES if number else 0.4) else []
             steps += rng.choice(faults)() if rng.random() < fault_rate else self._maybe(fault_rate, "heal")
             steps += self._grow() if number == 0 and rng.random() < 0.85 else rng.choice(moves)()
             steps += rng.choices(([], ["write"], ["settle", "write"], ["settle", "repair"]), (2, 1, 4, 2))[0]
-        steps += self._return_first() if self._simulated and rng.random() < 0.15 else []
-        steps += self._bare_majority() if self._simulated and rng.random() < 0.2 else []
         return "; ".join([*steps, "settle", "repair"])
+
+    def _choose_moves(self):
+        kinds = [self._grow, self._shrink, self._restart, self._lose_data, self._rebuild, self._stop, self._render]
+        kinds += [self._command, self._command, self._visit, *[self._switch] * (3 * self._mixed)]
+        kinds += [self._roll_back, *(self._revert, self._restore, self._forget_join, self._night) * 2]
+        return self._mix(*kinds)
+
+    def _faults(self):
+        return [self._partition, self._delay, self._move, self._unresolve]
+
+    def _opening(self):
+        """Return the steps between the founding and the first move."""
+        return []
 
     def _setup(self):
         rng = self._rng
         kinds, parity = ["", *rng.sample(KINDS, rng.randrange(4))], rng.randrange(2)
         special = {"n1": KINDS[:2], "n5": KINDS[2:]}  # the first has a disk and a port, and the last is autoscaled
-        yield from [f"network {self._network}"] * self._simulated
         for number, host in enumerate(HOSTS):
             kind = "syncobj" if self._syncobj else rng.choice(special.get(host, kinds))
             yield f"install {host} {kind}".strip() + " other" * (self._mixed and number % 2 == parity)
-        if self._simulated:
-            yield f"load {rng.choice(('idle', 'quiet', 'quiet', 'busy'))}"
-            yield from self._maybe(0.5, f"supervise {rng.choice((0.1, 0.1, 1, 3))}")
-            yield from self._maybe(0.2, "tune compact_entries 5")
-            yield from self._maybe(0.1, f"tune election_timeout_ms {rng.choice((200, 500, 2000))}")
-            yield from self._maybe(0.2, "tune remove_member_after_ms 5000", f"tune min_voters {rng.choice((1, 2, 3))}")
-            yield from self._maybe(
-                0.1, "tune leader_moves_after_ms 1000", f"tune leader_priority 20 {rng.choice(HOSTS)}"
-            )
 
     # Parts of moves.
 
@@ -110,8 +105,7 @@ class _Script:
         return f"backup {self._backups[-1]}"
 
     def _put_back(self, host, name):
-        way = self._rng.choices((" snapshot", " files", " unflagged"), (10, 9, 1))[0] if self._simulated else ""
-        return [f"revert {host} {name}{way}", *self._maybe(0.75, "settle")]
+        return [f"revert {host} {name}", *self._maybe(0.75, "settle")]
 
     def _away(self, host):
         """A member is down for a while, perhaps without a vote."""
@@ -159,13 +153,6 @@ class _Script:
             else [f"rename {host}", f"{way} {host}", f"start {host}", "settle", *self._stop([host])]
         )
         return visit * self._rng.choice((1, 2, 3))
-
-    def _abandon(self):
-        return [*self._care(), f"abandon {self._one()}", *self._maybe(0.5, *self._grow())]
-
-    def _wait_for_autopilot(self):
-        hosts = self._some()
-        return [*self._stop(hosts), f"pause {self._rng.uniform(4, 11):.2f}", *self._starts(hosts)]
 
     # Nodes stop, and lose their data.
 
@@ -221,15 +208,6 @@ class _Script:
         yield from self._maybe(0.5, *self._stop([host]), *self._pause())
         yield from self._put_back(host, name)
 
-    def _revert_several(self):
-        """Several nodes are copied at about the same time, and put back later."""
-        hosts = self._some()
-        yield from [self._copy(host) for host in hosts]
-        copies = self._copies[-len(hosts) :]
-        yield from [*self._rng.choice((self._grow, self._command, self._restart))(), "write", *self._stop(hosts)]
-        for host, name in copies:
-            yield from self._put_back(host, name)
-
     def _night(self):
         """The first node gets a snapshot while the others are stopped, or have no vote. It is put back after others have come."""
         rng, others = self._rng, self._used[1:]
@@ -260,30 +238,7 @@ class _Script:
         if others and not self._syncobj:
             yield from [f"{self._rng.choice(('join', 'standby'))} {' '.join(others)}", *self._starts(others)]
 
-    def _return_first(self):
-        """After an outage, a node without the cluster's data starts first. The others come when it may already serve."""
-        rng, host = self._rng, self._often_joiner()
-        ways = [[f"wipe {host}", f"render {host}", f"start {host}"]] * 2
-        ways += [[f"render {host}", f"restore {host} {name}", f"start {host}"] for name in self._backups[:1]]
-        ways += [self._put_back(host, name) for owner, name in self._copies if owner == host]
-        yield from ["repair", *self._stop(self._used), *rng.choice(ways), *self._pause()]
-        yield from [*self._starts(self._used), *self._pause(), *self._maybe(0.5, f"start {host}", *self._pause())]
-
-    def _bare_majority(self):
-        """A write reaches only a bare majority, of which one node forgets it. It then meets only those that missed it."""
-        rng = self._rng
-        while len(self._used) < 3:
-            yield from self._grow("join")
-        host, *others = rng.sample(self._used, len(self._used))
-        lagging, holders = others[: len(others) // 2], others[len(others) // 2 :]
-        yield from ["repair", *(f"member promote {one}" for one in self._used), "repair", self._copy(host)]
-        yield from [*self._stop(lagging), "settle", "write", *self._stop([host, *holders])]
-        yield from self._maybe(0.2, f"wipe {host}", f"start {host}") or self._put_back(*self._copies[-1])
-        for _ in range(rng.choice((0, 1, 1, 2))):
-            yield from [*self._pause(), *self._stop([host]), f"start {host}"]
-        yield from [*self._starts(lagging), "settle", *self._pause()]
-
-    # The network. A fault lasts until "heal" or "repair".
+    # The network, which only the simulation controls. A fault lasts until "heal" or "repair".
 
     def _partition(self):
         host, kind = self._one(), self._rng.choice(("partition", "partition", "drop"))
@@ -292,10 +247,10 @@ class _Script:
     def _delay(self):
         return [f"delay {self._rng.choice((5, 25, 25, 150))}"]
 
+    def _unresolve(self):
+        return [self._rng.choice(("unresolve", f"unresolve {self._one()}"))] * (self._network == "names")
+
     def _move(self):
         hosts = self._some()[:2]
         moves = [f"move {host}" for host in hosts]
         return [*self._stop(hosts), *moves, *self._maybe(0.5, *self._pause()), *self._maybe(0.7, *self._starts(hosts))]
-
-    def _unresolve(self):
-        return [self._rng.choice(("unresolve", f"unresolve {self._one()}"))] * (self._network == "names")

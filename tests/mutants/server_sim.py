@@ -1,4 +1,4 @@
-"""Mutants that the server's simulation finds with random scripts. The first four were faults of 0.10.0 and 0.11.0."""
+"""Mutants that the server's simulation finds. The first four were faults of 0.10.0 and 0.11.0."""
 
 import functools
 import os
@@ -20,48 +20,47 @@ from raftkv.router.consistency import Freshness, Level
 from raftkv.server import peer_link, peer_transport, topology
 from raftkv.server.startup import data_directory, founding, restore_guard
 from tests.automation import rules
-from tests.mutants.mutant import BASELINE_EXAMPLES, Finding, Simulations
+from tests.mutants.mutant import Finding, Simulations
 from tests.mutants.registry import plant
 from tests.mutants.selection import ROOT
 
 _VARIABLE = "SERVER_SIM_MUTANT"
+_MAX_SEEDS = 30
+_SECOND_CLUSTER = "founds a second cluster"
 
 
 @dataclass(frozen=True)
 class SimulatedServers(Simulations):
-    """A detector that expects a failure which matches `pattern`.
-
-    It begins with `seed`, which is known to find the mutant. If a change has spoiled that seed, it tries the next ones.
-    """
+    """A detector that runs a scenario, and expects a failure which matches `pattern`. The seeds choose the delays."""
 
     name: str = "simulated servers"
+    scenario: str = ""
     pattern: str = ""
-    seed: int = 1
 
     @property
     def key(self):
-        return self.name
+        return self.name, self.scenario
 
     def find(self, max_examples):
         until = f": ({'|'.join(self.rules)}): .*({self.pattern})"
-        return self._search(self.seed, max_examples, until, "--mutant", os.environ[_VARIABLE])
+        return self._search(min(max_examples, _MAX_SEEDS), until, "--mutant", os.environ[_VARIABLE])
 
     def find_in_product(self):
-        return self._search(1, BASELINE_EXAMPLES, "")
+        return self._search(1, ".")
 
-    def _search(self, first, seeds, until, *options):
-        words = ["--jobs", "1", "--first", str(first), "--seeds", str(seeds), "--until", until or ".", *options]
+    def _search(self, seeds, until, *options):
+        words = ["--jobs", "1", "--script", self.scenario, "--seeds", str(seeds), "--until", until, *options]
         done = subprocess.run(
             [sys.executable, "-m", "tests.server_sim", *words], cwd=ROOT, capture_output=True, text=True, check=False
         )
         assert "seeds passed" in done.stdout, done.stderr
         for failure in re.finditer(r"^seed (\d+): ([\w-]+): (.*)", done.stdout, re.MULTILINE):
             if re.search(until, failure[0]):
-                return Finding(failure[2], int(failure[1]) - first + 1, failure[3])
+                return Finding(failure[2], int(failure[1]), failure[3])
         return None
 
 
-def plant_in_servers(rule, *, finds, pattern="", seed):
+def plant_in_servers(rule, scenario, *, finds=rules.SPARES_MAJORITY, pattern=""):
     """Like `plant`. The simulation runs in a process of its own, which plants the mutant again."""
 
     def register(mutate):
@@ -70,7 +69,7 @@ def plant_in_servers(rule, *, finds, pattern="", seed):
             patch.setenv(_VARIABLE, f"{__name__}:{mutate.__name__}")
             mutate(patch)
 
-        return plant(rule, by=SimulatedServers((finds,), pattern=pattern, seed=seed))(everywhere)
+        return plant(rule, by=SimulatedServers((finds,), scenario=scenario, pattern=pattern))(everywhere)
 
     return register
 
@@ -86,28 +85,26 @@ def _dial_dormant_members_every_two_seconds(patch):
     patch.setattr(peer_link.Link, "_longest_pause_s", seldom)
 
 
-@plant_in_servers("founder-is-dialed", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=15)
+@plant_in_servers("founder-is-dialed", "dead-standby-returns-empty", pattern=_SECOND_CLUSTER)
 def a_wiped_standby_is_dialed_too_late(patch):
     """A stopped standby is dialed less often than an empty node listens, so it can found a second cluster."""
     _dial_dormant_members_every_two_seconds(patch)
 
 
-@plant_in_servers("restore-asks", finds=rules.SPARES_MAJORITY, pattern="serves a restored backup", seed=120)
+@plant_in_servers("restore-asks", "backup-is-restored-on-a-dead-standby", pattern="serves a restored backup")
 def a_backup_on_a_standbys_machine_is_dialed_too_late(patch):
     """A stopped standby is dialed less often than a restored backup listens, so that serves beside the original."""
     _dial_dormant_members_every_two_seconds(patch)
 
 
-@plant_in_servers(
-    "old-copy-sole-voter", finds=rules.SPARES_MAJORITY, pattern="without committed.* has stopped", seed=40
-)
+@plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-meets-a-later-voter", pattern="without committed")
 def a_copy_of_the_only_voter_stops_newer_voters(patch):
     """It elects itself at once, instead of waiting to hear whether voters were added since the copy was made."""
     listening_ticks = Raft.listening_ticks.fget
     patch.setattr(Raft, "listening_ticks", property(lambda raft: len(raft.view.voting) != 1 and listening_ticks(raft)))
 
 
-@plant_in_servers("old-copy-sole-voter", finds=rules.SPARES_MAJORITY, pattern="without committed", seed=74)
+@plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-meets-a-later-voter", pattern="without committed")
 def a_copy_of_the_only_voter_serves_beside_a_later_voter(patch):
     """It polls only the nodes whose reports it accepts, and so none that was added since the copy was made."""
     met, heard = OldCopyGuard.met, OldCopyGuard.heard
@@ -121,19 +118,19 @@ def a_copy_of_the_only_voter_serves_beside_a_later_voter(patch):
     patch.setattr(OldCopyGuard, "heard", heard_and_met)
 
 
-@plant_in_servers("no-second-cluster", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=11)
+@plant_in_servers("no-second-cluster", "vanished-founder-returns-empty", pattern=_SECOND_CLUSTER)
 def a_founder_does_not_outlast_a_dial_that_times_out(patch):
     """Off loopback, an empty founder listens for 0.5 s, although a dial to a machine that was off can take longer."""
     patch.setattr(founding, "NETWORK_LISTEN_SECONDS", 0.5)
 
 
-@plant_in_servers("no-second-cluster", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=210)
+@plant_in_servers("no-second-cluster", "stopped-founder-starts-again", pattern=_SECOND_CLUSTER)
 def a_restarted_founder_forgets_that_it_was_contested(patch):
     """A founder that a member has stopped serves again as soon as a supervisor restarts it."""
     patch.setattr(founding.FounderGuard, "contested", lambda guard, reason: founding.InvalidSettings(reason))
 
 
-@plant_in_servers("founder-is-dialed", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=16)
+@plant_in_servers("founder-is-dialed", "vanished-founder-still-seems-connected", pattern=_SECOND_CLUSTER)
 def a_dead_connection_hides_a_wiped_founder(patch):
     """While a vanished member still seems connected, the others break off the handshake with its empty successor."""
     objection = peer_transport.PeerNetwork.objection
@@ -145,7 +142,7 @@ def a_dead_connection_hides_a_wiped_founder(patch):
     patch.setattr(peer_transport.PeerNetwork, "objection", early)
 
 
-@plant_in_servers("founder-is-dialed", finds=rules.SPARES_MAJORITY, pattern="founds a second cluster", seed=3114)
+@plant_in_servers("founder-is-dialed", "moved-founder-returns-empty", pattern=_SECOND_CLUSTER)
 def a_moved_founder_is_dialed_at_its_first_address(patch):
     """A node without a leader returns to the address through which it joined, although that member has moved."""
     tick = JoinProtocol.tick
@@ -158,26 +155,26 @@ def a_moved_founder_is_dialed_at_its_first_address(patch):
     patch.setattr(JoinProtocol, "tick", keeping_contacts)
 
 
-@plant_in_servers("restore-asks", finds=rules.SPARES_MAJORITY, pattern="had refused to serve before", seed=50)
+@plant_in_servers("restore-asks", "refused-backup-starts-alone", pattern="had refused to serve before")
 def a_restored_backup_forgets_its_refusal(patch):
     """A restored node that has met the original cluster serves at a later start."""
     patch.setattr(data_directory, "check_not_refused", lambda settings, disk, identity: None)
     patch.setattr(restore_guard, "store_mark", lambda disk, path, cluster_id, text: None)
 
 
-@plant_in_servers(rules.SPARES_MAJORITY, finds=rules.SPARES_MAJORITY, pattern="serves a restored backup", seed=120)
+@plant_in_servers(rules.SPARES_MAJORITY, "backup-is-restored-on-a-dead-standby", pattern="serves a restored backup")
 def a_restored_backup_ignores_the_original(patch):
     """A node that was restored from a backup serves, although a member of the original cluster has dialed it."""
     patch.setattr(restore_guard, "conflict_with", lambda own, original, phase, peers: None)
 
 
-@plant_in_servers(rules.KEEPS_RUNNING, finds=rules.KEEPS_RUNNING, seed=54)
+@plant_in_servers(rules.KEEPS_RUNNING, "newcomer-lists-a-founder", finds=rules.KEEPS_RUNNING)
 def empty_newcomers_stop_a_founder(patch):
     """A founder takes every node that dials it for one with data."""
     patch.setattr(topology, "meet", lambda own, peer, stance: meeting.meet(own, replace(peer, entries=1), stance))
 
 
-@plant_in_servers(rules.STAYS_OUT, finds=rules.STAYS_OUT, seed=61)
+@plant_in_servers(rules.STAYS_OUT, "wiped-node-is-removed", finds=rules.STAYS_OUT)
 def a_wiped_node_outlasts_its_removal(patch):
     """Neither a wiped node nor the leader remembers that it waited to replace the member that was removed."""
     decide = JoinProtocol._decide
@@ -189,7 +186,7 @@ def a_wiped_node_outlasts_its_removal(patch):
     patch.setattr(JoinProtocol, "_decide", forgetful)
 
 
-@plant_in_servers(rules.SPARES_MAJORITY, finds=rules.SPARES_MAJORITY, pattern="without committed", seed=93)
+@plant_in_servers("old-copy-mark", "copy-restarts-before-it-has-caught-up", pattern="without committed")
 def a_restart_clears_the_mark_of_an_old_copy(patch):
     """A copy that is restarted before it has caught up votes like any other node."""
     load_history = old_copy.load_history
@@ -201,13 +198,37 @@ def a_restart_clears_the_mark_of_an_old_copy(patch):
     patch.setattr(old_copy, "load_history", unmarked)
 
 
-@plant_in_servers(rules.RECOVERS, finds=rules.RECOVERS, seed=7)
+@plant_in_servers(rules.RECOVERS, "copy-is-put-back", finds=rules.RECOVERS)
 def an_old_copy_never_counts_again(patch):
     """A node that was put back from a copy stays marked, although a leader has caught it up."""
     patch.setattr(Restored, "is_term_current", lambda restored: False)
 
 
-@plant_in_servers("read-waits-for-apply", finds=rules.FRESH_READS, seed=1)
+@plant_in_servers("read-waits-for-apply", "follower-restarts", finds=rules.FRESH_READS)
 def a_restarted_node_reads_its_old_state(patch):
     """A connection's reads are local unless it asks for more."""
     patch.setattr(connection, "LINEARIZABLE", Freshness(Level.LOCAL))
+
+
+@plant_in_servers("no-second-cluster", "second-founder-is-reached", finds=rules.RIVAL_STOPS)
+def a_second_founder_never_stops(patch):
+    """A founder that has begun a second cluster goes on serving when a member of the first one dials it."""
+    patch.setattr(topology.Topology, "_refuse", lambda topology, conflict: None)
+
+
+@plant_in_servers("no-second-cluster", "initial-members-return-empty", pattern=_SECOND_CLUSTER)
+def empty_initial_members_ignore_a_later_members_data(patch):
+    """They take only each other's data for a sign that their cluster exists."""
+    on_health = JoinProtocol.on_health
+
+    def only_of_members(protocol, sender, health):
+        is_known = protocol._replica.raft.view.member(sender) is not None
+        on_health(protocol, sender, health if is_known else replace(health, committed=0))
+
+    patch.setattr(JoinProtocol, "on_health", only_of_members)
+
+
+@plant_in_servers("old-copy-mark", "peer-remembers-a-snapshots-later-start", finds=rules.MARKS_COPY)
+def a_snapshot_ignores_its_peers_memory(patch):
+    """A snapshot that was started without `restored` votes, although a peer remembers a later start of it."""
+    patch.setattr(OldCopyGuard, "_compare", lambda guard, node, memory: None)

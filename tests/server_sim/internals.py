@@ -21,7 +21,10 @@ class OpenNode:
         self.cluster_id, self.incarnation = server._directory.identity.cluster_id, self._raft.incarnation
 
     @classmethod
-    def of(cls, server):
+    def of(cls, server, earlier):
+        """Return the node of `server`, or None. It is `earlier`, unless the server has opened its directory again."""
+        if earlier and earlier._node is server._node:
+            return earlier
         return cls(server) if server._node else None
 
     @property
@@ -44,6 +47,10 @@ class OpenNode:
         return self._raft.term
 
     @property
+    def vote(self):
+        return self._raft.vote
+
+    @property
     def leader(self):
         return self._raft.leader
 
@@ -59,6 +66,16 @@ class OpenNode:
     def persisted(self):
         return self._position(self._raft.persisted_index)
 
+    @property
+    def end_index(self):
+        return self._raft.last_index
+
+    @property
+    def durable(self):
+        """A committed entry that a crash cannot take."""
+        index = self._raft.durable_commit
+        return self._position(index) if index >= self._raft.log.begin.index else Position()
+
     def _position(self, index):
         log = self._raft.log
         index = max(index, log.begin.index)
@@ -69,7 +86,7 @@ class OpenNode:
         log = self._raft.log
         return log.term_at(position.index) == position.term or Position(log.begin.term, log.begin.index) > position
 
-    def committed_configurations(self, after):
-        """Return the configuration at each committed index above `after` that the log still has."""
-        first = max(after + 1, self._raft.log.begin.index)
-        return [self._raft.membership.at(index) for index in range(first, self.committed.index + 1)]
+    def committed_after(self, index):
+        """Return the position and the configuration of each committed entry after `index` that the log still has."""
+        indexes = range(max(index + 1, self._raft.log.begin.index), self.committed.index + 1)
+        return [(self._position(one), self._raft.membership.at(one)) for one in indexes]

@@ -10,34 +10,64 @@ class Ledger:
 
     def __init__(self):
         self._numbers, self._histories = count(1), 0
+        self._founders = {}
+        self.recovered = set()
+        """The identities of the clusters from which `raftkv recover` has made this one."""
         self.begin()
 
     def begin(self, keys=()):
         """Begin a history that must have the `keys`. Nothing is checked until `adopt` names its cluster."""
         self._histories += 1
         self.identity, self.configuration, self.committed = None, None, Position()
-        self.keys = dict.fromkeys(keys)
-        """The keys that were acknowledged or read, in that order."""
+        self._terms = {}
+        """The term of each committed index that was seen."""
+        self.keys = dict.fromkeys(keys, Position())
+        """The keys that were acknowledged or read, in that order, each with a position at which it was committed."""
         self.has_grown = False
         """Whether the cluster has ever had a second member."""
         self.dropped = set()
         """The incarnations that a committed change has ever removed or replaced."""
         self.banned = {}
         """The names of the incarnations that `raftkv member remove` has removed, and that have not been added since."""
+        self.admitted = []
+        """The directories for which `raftkv member replace` was run."""
+        self.leaders = {}
+        """The process that was first elected in each term."""
+        self.blind_votes = {}
+        """By term and candidate, if any: an old copy that counted, its excuse, and its last committed entry."""
 
     def adopt(self, host):
         self.identity, self.configuration = host.directory.identity, host.node.configuration
         self.committed = host.node.committed
+        self.keys = dict.fromkeys(self.keys, self.committed)
         self.has_grown |= len(self.configuration.members) > 1
+        self._founders.setdefault(self.identity[1], host.process.settings.get("cluster"))
+
+    @property
+    def founders(self):
+        """The setting `cluster` with which the cluster was founded."""
+        return self._founders[self.identity[1]]
+
+    def agrees_with(self, node):
+        """Return whether the committed entries of `node` and those of the ledger can be of one log."""
+        term, index = node.committed
+        return node.holds(self.committed) if index >= self.committed.index else self._terms.get(index, term) == term
 
     def record_commits(self, node):
-        if node.committed.index > self.committed.index:
-            for configuration in node.committed_configurations(self.committed.index):
-                if configuration is not self.configuration:
-                    self.dropped |= _incarnations(self.configuration) - _incarnations(configuration)
-                    self.configuration = configuration
-                    self.has_grown |= len(configuration.members) > 1
-            self.committed = node.committed
+        """Return the name and incarnation of each member that has taken the place of another one of its name."""
+        successors = []
+        for position, configuration in node.committed_after(self.committed.index):
+            if configuration is not self.configuration:
+                if position.index == self.committed.index + 1:
+                    successors += _successors(self.configuration, configuration)
+                self.dropped |= _incarnations(self.configuration) - _incarnations(configuration)
+                self.configuration = configuration
+                self.has_grown |= len(configuration.members) > 1
+            self.committed, self._terms[position.index] = position, position.term
+        return successors
+
+    def keys_up_to(self, position):
+        return [key for key, committed in self.keys.items() if committed <= position]
 
     def new_key(self):
         return f"k{next(self._numbers)}"
@@ -66,6 +96,11 @@ class Ledger:
 
 def _incarnations(configuration):
     return {member.incarnation for member in configuration.members} - {0}
+
+
+def _successors(before, after):
+    earlier = {member.id: member.incarnation for member in before.members if member.incarnation}
+    return [(one.id, one.incarnation) for one in after.members if earlier.get(one.id) not in (None, one.incarnation)]
 
 
 def member_named(configuration, name):

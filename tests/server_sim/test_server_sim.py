@@ -1,5 +1,6 @@
 """The simulation as a whole. Each test starts a process, because the simulated world cannot be uninstalled."""
 
+import difflib
 import re
 import shlex
 import subprocess
@@ -7,8 +8,10 @@ import sys
 
 import pytest
 
-from tests.automation.scripts import draw_script
 from tests.compat.release import ROOT, HistoryMissing, archive_of
+from tests.server_sim import excuses
+from tests.server_sim.scenarios import KNOWN_FAULTS, SCENARIOS
+from tests.server_sim.scripts import draw_script
 from tests.server_sim.steps import Operator
 
 THREE = "network names; install n1; install n2; install n3 embedded ephemeral; load busy; found n1 n2 n3"
@@ -30,24 +33,51 @@ def test_a_cluster_survives_a_vanished_machine():
     assert {line.split()[1] for line in log_of(done)} == {"n1", "n2", "n3", "operator", "client"}
 
 
-def test_a_wiped_founder_is_found_while_its_vanished_predecessor_still_seems_connected():
-    script = "network lan; install n1; install n2; found n1 n2; vanish n2; wipe n2; render n2; start n2; pause 5"
-    done = simulate("--script", script, "--seeds", 4)
+@pytest.mark.parametrize("scenario", ["vanished-founder-still-seems-connected", "moved-founder-returns-empty"])
+def test_a_wiped_founder_is_found(scenario):
+    done = simulate("--script", scenario, "--seeds", 2)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "excused" not in done.stdout
-
-
-def test_a_wiped_founder_is_found_at_the_address_to_which_it_has_moved():
-    grown = "network lan; install n1; install n2; found n1; start n2; repair; close n1; move n1; start n1; repair"
-    done = simulate("--script", f"{grown}; kill n1; pause 7; wipe n1; start n1; pause 5", "--seeds", 2)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "excused" not in done.stdout
+    assert "2 seeds were checked to their end without an excuse" in done.stdout
 
 
 def test_the_seeds_draw_every_step():
-    scripts = [draw_script(seed, simulated=True) for seed in range(300)]
-    drawn = {step.split()[0] for script in scripts for step in script.split(";")}
+    drawn = {step.split()[0] for seed in range(300) for step in draw_script(seed).split(";")}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")}
+
+
+def test_every_other_seed_takes_no_step_that_the_manual_advises_against():
+    for script in map(draw_script, range(0, 600, 2)):
+        assert "; recommended;" in script
+        assert not re.search(r"unflagged|ephemeral|; (render|restore|tune|advertise|recover n\d)\b", script)
+
+
+def test_the_manual_explains_every_excuse():
+    names = {value for name, value in vars(excuses).items() if name.isupper() and isinstance(value, str)}
+    page = (ROOT / "docs" / "internals" / "simulation.md").read_text()
+    assert names >= KNOWN_FAULTS.keys()
+    assert not [name for name in names if f"`{name}`" not in page]
+
+
+@pytest.mark.long
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_a_scenario_keeps_the_rules(scenario):
+    done = simulate("--script", scenario, "--strict")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+class KnownFault(Exception):
+    """The product has shown a fault that the manual lists."""
+
+
+@pytest.mark.long
+@pytest.mark.xfail(raises=KnownFault, reason="see Known faults in docs/internals/simulation.md")
+@pytest.mark.parametrize("name", KNOWN_FAULTS)
+def test_the_script_of_a_known_fault_keeps_the_rules(name):
+    done = simulate("--script", name, "--strict", "--seeds", 10, "--jobs", 1, "--until", ".")
+    if re.search(rf"^seed \d+: known-fault: .*\({name}\)", done.stdout):
+        raise KnownFault(done.stdout)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.long
@@ -62,10 +92,10 @@ def test_a_seed_repeats_exactly_and_reads_no_real_clock():
 
 @pytest.mark.long
 def test_a_failure_is_shortened_and_its_command_replays_it():
-    found = simulate("--mutant", LOCAL_READS, "--seeds", 30, "--jobs", 1)
+    script = f"{SCENARIOS['follower-restarts']}; pause 1".replace("; kill", "; lead n1; write; settle; kill")
+    found = simulate("--mutant", LOCAL_READS, "--script", script, "--shorten", "--jobs", 1)
     command = shlex.split(re.search(r"To replay it: (.*)", found.stdout)[1])
-    failed_seed = int(re.search(r"^seed (\d+)", found.stdout)[1])
-    assert command[-1].count(";") < draw_script(failed_seed, simulated=True).count(";") / 2
+    assert command[-1].count(";") < script.count(";") - 3
     replayed = simulate(*command[3:])
     assert (found.returncode, replayed.returncode) == (1, 1)
     assert log_of(replayed) == log_of(found)
@@ -101,30 +131,58 @@ def test_a_leak_fails_the_run(leak, name):
 
 @pytest.mark.long
 def test_an_excused_case_is_counted():
-    script = "install n1; install n2; found n1; standby n2; start n2; repair; partition n1 n2; wipe n2; render n2"
-    done = simulate("--script", f"{script}; start n2; pause 3; repair")
+    done = simulate("--script", "second-founder-is-reached")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r"excused +1 times: empty-founder-meets-no-member", done.stdout)
+    assert "excused in 1 seeds, first 1: empty-founder-meets-no-member" in done.stdout
+    assert "0 seeds were checked to their end without an excuse" in done.stdout
+
+
+@pytest.mark.long
+def test_nothing_is_excused_after_recommended_steps():
+    done = simulate("--script", f"recommended; {SCENARIOS['second-founder-is-reached']}")
+    assert done.stdout.startswith("seed 1: recommended-steps-lose-nothing"), done.stdout + done.stderr
+
+
+@pytest.mark.long
+def test_a_write_leaves_the_ledger_under_an_excuse():
+    script = "install n1; install n2; found n1; standby n2; start n2; repair; kill n2; write; wipe n1; repair"
+    assert "excused in 1 seeds, first 1: survivor-lacks-writes" in simulate("--script", script).stdout
 
 
 @pytest.mark.long
 @pytest.mark.sample(1)
 @pytest.mark.parametrize(
-    ("release", "seed", "fault"),
+    ("release", "scenario", "fault"),
     [
-        ("0.10.0", 15, "founds a second cluster"),
-        ("0.10.0", 120, "serves a restored backup"),
-        ("0.10.0", 40, "without committed entries.* has stopped"),
-        ("0.11.0", 74, "without committed entries"),
+        ("0.10.0", "dead-standby-returns-empty", "founds a second cluster"),
+        ("0.10.0", "backup-is-restored-on-a-dead-standby", "serves a restored backup"),
+        ("0.11.0", "copy-of-a-sole-voter-meets-a-later-voter", "without committed entries"),
+        ("0.12.0", "copy-of-a-restored-and-recovered-node", "without committed entries"),
     ],
 )
-def test_a_seed_finds_the_fault_of_a_release(release, seed, fault):
+def test_a_scenario_shows_the_fault_of_a_release(release, scenario, fault):
     try:
         archive_of(release)
     except HistoryMissing as error:
         pytest.skip(str(error))
-    done = simulate("--on", release, "--first", seed, "--seeds", 1, "--keep-going")
-    assert re.search(rf"^seed {seed}: .*{fault}", done.stdout), done.stdout + done.stderr
+    done = simulate("--on", release, "--script", scenario, "--seeds", 20, "--until", ".")
+    assert re.search(rf"^seed \d+: .*{fault}", done.stdout), done.stdout + done.stderr
+
+
+@pytest.mark.long
+def test_the_digests_show_a_patch_that_changes_a_wait(tmp_path):
+    path, line = "raftkv/server/startup/founding.py", "_POLL_SECONDS: Final = 0.01\n"
+    source = (ROOT / path).read_text().splitlines(keepends=True)
+
+    def digests(new_line):
+        changed = [new_line if one == line else one for one in source]
+        (tmp_path / "diff").write_text("".join(difflib.unified_diff(source, changed, f"a/{path}", f"b/{path}")))
+        done = simulate("--script", "install n1; found n1", "--digests", "--patch", tmp_path / "diff")
+        return re.findall(r"^digest of .*", done.stdout, re.MULTILINE)
+
+    (commented,), (slower,) = digests(f"{line[:-1]}  # a comment\n"), digests(line.replace("0.01", "0.02"))
+    assert commented in simulate("--script", "install n1; found n1", "--digests").stdout
+    assert commented != slower
 
 
 @pytest.mark.long

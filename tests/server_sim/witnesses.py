@@ -1,77 +1,110 @@
-"""Finds the members that a starting node must meet before it leads.
+"""Finds the nodes that a starting node must meet before it leads.
 
 A *witness* runs with the cluster's data, has a working link to the node from its start on, and one of the two has the
 other's address. This depends only on the environment, and never on whether a dial was made in time.
 """
 
+from typing import NamedTuple
+
+from tests.server_sim.directories import Directory
+from tests.server_sim.internals import Position
 from tests.server_sim.ledger import member_named
 from tests.server_sim.world.network import NETWORK
 from tests.server_sim.world.scheduler import SCHEDULER
 
 WATCH_S = 4.0
-"""A member that qualifies for this long stays a witness. It is longer than any node listens."""
+"""A node that qualifies for this long stays a witness. It is longer than any node listens."""
 LATE_S = 0.03
 """With a longer delay for each packet, the network counts as late."""
 
 
-class Witnesses:
-    """The witnesses of the start of `host` that begins now."""
+class Witness(NamedTuple):
+    """A witness as it was last seen. It `has_leader` if it has had one all the time."""
 
-    def __init__(self, host, hosts, ledger):
-        self._host, self._ledger, self._end_s = host, ledger, SCHEDULER.now_s + WATCH_S
-        self._own_configuration = host.directory.last.index and host.directory.configuration
-        self._processes = [other.process for other in hosts if other is not host and other.process]
-        self._led = list(self._processes)
-        self._records = {}
+    host: object
+    name: str
+    directory: Directory
+    last: Position
+    configuration: object
+    has_leader: bool
+    is_asked: bool
+
+
+class Witnesses:
+    """The witnesses of the start of `process`, which begins now. For a restored backup, those of any cluster count."""
+
+    def __init__(self, process, hosts, ledger):
+        self._process, self._ledger, directory = process, ledger, process.host.directory
+        self._own_configuration = directory.last.index and directory.configuration
+        self._found = dict.fromkeys(one.process for one in hosts if one.process not in (None, process))
+        self.joiners = [one for one in self._found if self._has_only_join_address(one)]
+        """The members without a leader whose setting `join` leads to the node."""
         self.update()
 
+    def __iter__(self):
+        return iter(self._found.values())
+
     def update(self):
-        if SCHEDULER.now_s <= self._end_s:
-            self._processes = [process for process in self._processes if self._qualifies(process)]
-            self._led = [one for one in self._led if one in self._processes and one.host.node.leader]
-            self._records = {
-                one.name: (one.host.directory.last, one.host.node.configuration) for one in self._processes
-            }
+        if self._found and SCHEDULER.now_s <= self._process.started_s + WATCH_S:
+            found = ((process, self._look_at(process, before)) for process, before in self._found.items())
+            self._found = {process: witness for process, witness in found if witness}
 
-    def all(self):
-        return [process.name for process in self._processes]
-
-    def with_leader(self, *, asked=False):
-        """With `asked`, leave out those that the starting node does not contact by itself."""
-        return [process.name for process in self._led if not asked or self._asks(process.host)]
-
-    def newer_than(self, position):
-        """Return the configuration of each witness whose log is newer than `position`."""
-        return {name: configuration for name, (last, configuration) in self._records.items() if last > position}
-
-    def _qualifies(self, process):
-        host, other = self._host, process.host
-        node = other.process is process and other.node
-        if not (node and node.is_running and other.directory.last.index and self._ledger.is_ours(other.directory)):
-            return False
-        return _has_link(host, other) and (_has_address(node.configuration, host) or self._asks(other))
+    def _look_at(self, process, before):
+        host, other = self._process.host, process.host
+        if not (other.process is process and runs_with_data(other) and has_link(host, other)):
+            return None
+        directory, is_asked = other.directory, self._asks(other)
+        if self._ledger.is_ours(directory):
+            qualifies = is_asked or has_address(other, directory.configuration, host)
+        else:
+            qualifies = is_asked and host.directory.is_backup
+        has_leader = bool(other.node.leader) and (before is None or before.has_leader)
+        facts = directory, directory.last, directory.configuration, has_leader, is_asked
+        return Witness(other, other.name, *facts) if qualifies else None
 
     def _asks(self, other):
         """Return whether the starting node contacts `other` by itself."""
-        host = self._host
-        if host.directory.is_backup:
-            contacts = [host.settings.get("join"), *host.settings.get("cluster", {}).values()]
-            return other.peer in contacts and _resolves(other)
-        own = self._own_configuration
-        return bool(own) and _has_address(own, other) and _resolves(host)  # the other must dial back
+        host, own = self._process.host, self._own_configuration
+        return (
+            is_contact(self._process, other)
+            if host.directory.is_backup
+            else bool(own) and has_address(host, own, other)
+        )
+
+    def _has_only_join_address(self, process):
+        host, other = self._process.host, process.host
+        is_leaderless = runs_with_data(other) and self._ledger.is_ours(other.directory) and not other.node.leader
+        return is_leaderless and has_link(host, other) and leads_to(other, process.settings.get("join"), host)
 
 
-def _has_address(configuration, host):
-    member = member_named(configuration, host.name)
-    return bool(member) and member.peer_address == host.peer and _resolves(host)
+def runs_with_data(host):
+    node = host.node
+    return bool(node and node.is_running and host.directory.last.index)
 
 
-def _resolves(host):
-    return not host.host_name or (NETWORK.has_name_server and NETWORK.names.get(host.host_name) == host.address)
+def is_contact(process, other):
+    """Return whether the settings of `process` have an address of `other`."""
+    settings = process.settings
+    return any(
+        leads_to(process.host, one, other) for one in (settings.get("join"), *settings.get("cluster", {}).values())
+    )
 
 
-def _has_link(one, other):
+def has_address(host, configuration, other):
+    """Return whether `host` reaches `other` at the address that `configuration` has for it."""
+    member = member_named(configuration, other.name)
+    return bool(member) and leads_to(host, member.peer_address, other)
+
+
+def leads_to(host, peer_address, other):
+    name, _, port = (peer_address or "").partition(":")
+    return port == str(other.peer_port) and NETWORK.address_of(name, host.machine) == other.address
+
+
+def has_link(one, other):
+    """Return whether each reaches the address that the other advertises, without delay."""
     if one.machine is other.machine:
         return True
     pairs = {(one.machine, other.machine), (other.machine, one.machine)}
-    return NETWORK.delay_s <= LATE_S and not pairs & NETWORK.dropped and _resolves(one) and _resolves(other)
+    resolves = leads_to(one, other.peer, other) and leads_to(other, one.peer, one)
+    return NETWORK.delay_s <= LATE_S and not pairs & NETWORK.dropped and resolves

@@ -1,6 +1,7 @@
 """The stock asyncio event loop, with a selector that waits in the scheduler, and transports on simulated TCP."""
 
 import asyncio
+import time
 
 import greenlet
 
@@ -113,12 +114,13 @@ class EventLoop(asyncio.BaseEventLoop):
     def __init__(self):
         super().__init__()
         self._selector, self.process, self._sleeper = self, current_process(), None
+        self.time = time.monotonic  # it is called so often that the method around it costs
 
     def select(self, timeout_s):
         if timeout_s == 0 and SCHEDULER.rng.random() > _YIELD_SHARE:
             return
         self._sleeper = greenlet.getcurrent()
-        SCHEDULER.block(timeout_s)
+        SCHEDULER.block(timeout_s, may_have_task=False)
         self._sleeper = None
 
     def _write_to_self(self):

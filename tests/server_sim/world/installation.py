@@ -1,8 +1,10 @@
 """Replaces the standard library, and then imports raftkv. This cannot be undone, so use a process of its own."""
 
+import functools
 import importlib
 import sys
 import tempfile
+import typing
 
 from tests.server_sim.world import clock, disks, sockets, threads
 from tests.server_sim.world.scheduler import current_process
@@ -44,11 +46,13 @@ def install():
         importlib.import_module(name)
 
     from raftkv.net import resolver
+    from raftkv.server import settings
     from raftkv.server.startup import data_directory
     from raftkv.storage.disk import Fingerprint, OsDisk
 
     _replace(resolver.RESOLVER, _ResolverOfProcess(resolver.Resolver))
     _replace(data_directory.WAL_SETTINGS, data_directory.WalSettings(segment_bytes=disks.SEGMENT_BYTES))
+    settings.get_type_hints = functools.cache(typing.get_type_hints)  # a fiftieth of a run otherwise
     OsDisk.fingerprint = lambda disk, path: Fingerprint(disks.change_time(disk.root / path), None)
 
 

@@ -1,8 +1,9 @@
 """Machines, the links between them, and host names. `tcp` sends its packets over these links."""
 
+import math
 import socket
 
-from tests.server_sim.world.scheduler import SCHEDULER
+from tests.server_sim.world.scheduler import SCHEDULER, current_process
 
 LOOPBACK_DELAY_S = 0.0001
 LAN_DELAY_S = 0.001
@@ -14,6 +15,12 @@ class Machine:
 
     def __init__(self, address=None):
         self.address = address
+        self.faulty_s = -math.inf
+        """The last time at which a packet to or from it could be lost or late."""
+
+    def switch_on(self, address):
+        if address != self.address:
+            self.address, self.faulty_s = address, SCHEDULER.now_s
 
 
 class Network:
@@ -25,7 +32,11 @@ class Network:
         """The longest time that a packet takes to another machine."""
         self.names = {}
         """The address of each host name."""
+        self.hidden = set()
+        """The pairs of a machine and a host name that it cannot resolve."""
         self.has_name_server = True
+        self._stalled_until_s = -math.inf
+        """When the last lookup that got no answer ends."""
 
     def add_machine(self, address=None):
         self.machines.append(Machine(address))
@@ -42,13 +53,30 @@ class Network:
         longest_s = LOOPBACK_DELAY_S if source.address == address else self.delay_s
         return longest_s * (0.3 + 0.7 * SCHEDULER.rng.random())
 
+    def heal(self, names):
+        """End all faults, and give the host names their addresses in `names`."""
+        is_late = self.delay_s != LAN_DELAY_S or not self.has_name_server
+        if self.dropped or self.hidden or is_late or not names.items() <= self.names.items():
+            for machine in self.machines:
+                machine.faulty_s = max(SCHEDULER.now_s, self._stalled_until_s)
+        self.dropped, self.hidden, self.delay_s, self.has_name_server = set(), set(), LAN_DELAY_S, True
+        self.names |= names
+
+    def address_of(self, host, machine):
+        """Return the address that `machine` is sure to get for `host` at once, or None."""
+        if host[:1].isdigit():
+            return host
+        answers = self.has_name_server and SCHEDULER.now_s > self._stalled_until_s
+        return self.names.get(host) if answers and (machine, host) not in self.hidden else None
+
     def resolve(self, host):
         """Return the address of `host`, or raise as the system's resolver does. Blocks."""
         if not self.has_name_server:
+            self._stalled_until_s = SCHEDULER.now_s + NAME_SERVER_TIMEOUT_S
             SCHEDULER.block(NAME_SERVER_TIMEOUT_S)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         SCHEDULER.block(2 * self.delay_s * SCHEDULER.rng.random())
-        if host not in self.names:
+        if host not in self.names or (current_process().machine, host) in self.hidden:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return self.names[host]
 

@@ -36,14 +36,10 @@ class Scheduler:
         self.root = greenlet.getcurrent()
         self.rng = Random(0)
         """The source of all delays."""
-        self.now_ns = 0
+        self.now_ns, self.now_s = 0, 0.0
         self.events_run = 0
         self.fibers = []
         self._events, self._order = [], count()
-
-    @property
-    def now_s(self):
-        return self.now_ns / SECOND_NS
 
     def later(self, seconds, action, *arguments):
         """Call `action` after `seconds`. It must not block."""
@@ -52,20 +48,16 @@ class Scheduler:
 
     def wake(self, fiber, seconds=0.0):
         """End the fiber's current wait. The random delay varies the order of threads, and lets time pass in a spin."""
-        self.later(seconds + 5e-6 + 95e-6 * self.rng.random(), self._resume, fiber, fiber.waits)
+        due_ns = self.now_ns + math.ceil((seconds + 5e-6 + 95e-6 * self.rng.random()) * SECOND_NS)
+        heapq.heappush(self._events, (due_ns, next(self._order), None, (fiber, fiber.waits)))
 
-    def _resume(self, fiber, wait):
-        if fiber.waits == wait and fiber.process.is_alive:
-            fiber.waits += 1
-            fiber.switch()
-
-    def block(self, seconds=None):
+    def block(self, seconds=None, *, may_have_task=True):
         """Suspend the calling fiber until it is woken, or for `seconds`."""
         if seconds is not None:
             self.wake(greenlet.getcurrent(), max(seconds, 0))
         # asyncio keeps the running loop, and from Python 3.14 on the running task, for each real thread.
         loop = asyncio._get_running_loop()
-        task = loop and asyncio.current_task(loop)
+        task = may_have_task and loop and asyncio.current_task(loop)
         if task:
             asyncio._leave_task(loop, task)
         asyncio._set_running_loop(None)
@@ -79,8 +71,13 @@ class Scheduler:
         main, events = Fiber(process, work), self._events
         while not main.dead:
             self.now_ns, _, action, arguments = heapq.heappop(events)
+            self.now_s = self.now_ns / SECOND_NS
             self.events_run += 1
-            action(*arguments)
+            if action:
+                action(*arguments)
+            elif (fiber := arguments[0]).waits == arguments[1] and fiber.process.is_alive:
+                fiber.waits += 1
+                fiber.switch()
 
 
 class Waiters:

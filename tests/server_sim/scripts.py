@@ -1,0 +1,265 @@
+"""Draws the script of a seed. It imports nothing of raftkv.
+
+A seed draws two to four kinds of moves and repeats them, so that rare pairs of steps become common (swarm testing). It also
+draws its ways to stop a node and to put back a copy, and its faults of the network. Even seeds take only the steps that
+the manual recommends.
+"""
+
+from random import Random
+
+from tests.automation.scripts import HOSTS, Script
+
+KINDS_PER_SEED = (2, 2, 3, 3, 4)
+
+
+def draw_script(seed):
+    return (_Reckless if seed % 2 else _Recommended)(Random(seed)).draw()
+
+
+class _Simulated(Script):
+    """The moves of both kinds of seeds, which need control of the network or a checker that sees into the nodes."""
+
+    LENGTHS, SAVES = range(4, 7), 0.1
+
+    def __init__(self, rng):
+        super().__init__(rng)
+        self._founders = list(self._used)
+        self._network = rng.choice(("loopback", "loopback", "lan", "lan", "names"))
+        if self._network != "loopback":
+            self._stops = self._mix("close", "kill", "vanish")
+        self._ways = self._mix("snapshot", "files")
+
+    def _moves(self):
+        """Return the weight of each kind of move."""
+        common = self._grow, self._shrink, self._restart, self._lose_data, self._rebuild, self._command, self._visit
+        rare = self._abandon, self._leave_dead, self._collect_standbys, self._return_under_old_name
+        own = self._revert, self._bare_majority, self._unmount, self._lose_founders, self._recover, self._interrupt
+        moves = dict.fromkeys(common, 2) | dict.fromkeys(rare, 1) | dict.fromkeys(own, 3) | {self._rollback: 2}
+        return moves | dict.fromkeys([self._move, self._move_back] * (self._network != "loopback"), 2)
+
+    def _faults(self):
+        return [*super()._faults(), self._bridge]
+
+    def _choose_moves(self):
+        weights = self._moves()
+        return self._rng.choices(list(weights), list(weights.values()), k=self._rng.choice(KINDS_PER_SEED))
+
+    def draw(self):
+        return f"network {self._network}; {super().draw()}"
+
+    def _clients_and_supervisor(self):
+        yield f"load {self._rng.choice(('idle', 'quiet', 'quiet', 'busy'))}"
+        yield from self._maybe(0.5, f"supervise {self._rng.choice((0.1, 0.1, 1, 3))}")
+
+    def _put_back(self, host, name):
+        return [f"revert {host} {name} {self._rng.choice(self._ways)}", *self._maybe(0.75, "settle")]
+
+    def _start_again(self, host):
+        """Stop a node that is starting, around one of the moments at which it decides something."""
+        seconds = self._rng.uniform(*self._rng.choice(((0, 0.03), (0, 0.35), (0.29, 0.35), (0, 2.4), (2.24, 2.3))))
+        return [f"pause {seconds:.3f}", *self._stop([host]), f"start {host}"]
+
+    # Members come and go.
+
+    def _abandon(self):
+        return [*self._care(), f"abandon {self._one()}", *self._maybe(0.5, *self._grow())]
+
+    def _leave_dead(self):
+        """Members stay down until the others dial them seldom, and may return without their data."""
+        hosts = self._some()
+        yield from [*self._stop(hosts), f"pause {self._rng.uniform(6, 20):.2f}", *self._maybe(0.5, f"wipe {hosts[0]}")]
+        yield from self._starts(hosts)
+
+    def _collect_standbys(self):
+        """Standbys join under ever new names, and stay members after their end."""
+        visit = ["rename n5", "standby n5", "start n5", "settle", "kill n5"]
+        return visit * self._rng.choice((2, 4, 6))
+
+    def _return_under_old_name(self):
+        host = self._often_joiner()
+        yield from [*self._care(), f"rename {host}", f"start {host}", "settle", *self._maybe(0.5, "repair")]
+        yield from [f"rename {host} back", *self._settings_of_empty(host), f"start {host}"]
+
+    def _settings_of_empty(self, host):
+        return [f"join {host}"]
+
+    # Nodes stop, and lose their data.
+
+    def _interrupt(self):
+        """A start is interrupted, mostly one without the node's data."""
+        rng, host = self._rng, self._one()
+        ways = [[*self._stop([host]), f"start {host}"], *[[f"wipe {host}", f"start {host}"]] * 2]
+        ways += [self._put_back(host, name)[:1] for owner, name in self._copies if owner == host]
+        yield from [*self._care(), *rng.choice(ways)]
+        for _ in range(rng.choice((1, 2, 3))):
+            yield from self._start_again(host)
+
+    def _unmount(self):
+        hosts = self._rng.choice((self._some(), self._founders, self._used))
+        yield from [*self._care(), *self._stop(hosts), f"unmount {' '.join(hosts)}", *self._starts(hosts), "settle"]
+        yield from self._maybe(0.2, f"member replace {hosts[0]}")
+        mounted = self._rng.sample(hosts, self._rng.randint(1, len(hosts)))
+        yield from [f"mount {' '.join(mounted)}", *self._starts(mounted), "settle"]
+
+    def _lose_founders(self):
+        """All initial members lose their data, while the later ones run or are down for a moment."""
+        rng, founders = self._rng, self._founders
+        yield from self._grow() if self._used == founders else []
+        later = self._used[len(founders) :]
+        yield from [*self._care(), *self._maybe(0.3, *self._stop(later))] if later else []
+        yield from [*self._stop(founders), f"wipe {' '.join(founders)}", *self._settings_of_founders()]
+        yield from [*self._maybe(0.3, *self._pause()), *self._starts(founders), "settle"]
+        yield from self._maybe(0.3, *self._stop([host := rng.choice(self._used)]), f"start {host}")
+        yield from self._starts(later)
+
+    def _settings_of_founders(self):
+        return []
+
+    def _bare_majority(self):
+        """A write reaches only a bare majority, of which one node forgets it. It then meets only those that missed it."""
+        rng = self._rng
+        while len(self._used) < 3:
+            yield from self._grow("join")
+        host, *others = rng.sample(self._used, len(self._used))
+        lagging, holders = others[: len(others) // 2], others[len(others) // 2 :]
+        yield from ["repair", *(f"member promote {one}" for one in self._used), "repair", self._copy(host)]
+        yield from [*self._stop(lagging), "settle", "write", *self._stop([host, *holders])]
+        yield from self._maybe(0.2, f"wipe {host}", f"start {host}") or self._put_back(*self._copies[-1])
+        for _ in range(rng.choice((0, 1, 1, 2))):
+            yield from self._start_again(host)
+        yield from [*self._starts(lagging), "settle", *self._maybe(0.5, *self._pause())]
+
+    def _recover(self):
+        return [
+            *self._maybe(0.5, f"wipe {' '.join(self._some())}"),
+            "recover",
+            *self._maybe(0.3, self._copy(self._one())),
+        ]
+
+    def _rollback(self):
+        return [*self._care(), self._backup(), f"rollback {self._one()} {self._backups[-1]}"]
+
+    # The network.
+
+    def _bridge(self):
+        return [f"bridge {self._one()}"]
+
+    def _move_back(self):
+        """A node moves. It then loses its data, or returns to its first address, or both."""
+        host = self._rng.choice(("n1", self._one()))
+        yield from ["repair", *self._stop([host]), f"move {host}", f"start {host}", "repair", *self._stop([host])]
+        yield from [*self._maybe(0.7, f"wipe {host}"), *self._maybe(0.5, f"move {host} back")]
+        yield from [*self._maybe(0.7, *self._pause()), f"start {host}"]
+
+
+class _Recommended(_Simulated):
+    """Servers with disks and default timeouts, which `raftkv init` has set up. The environment fails as in any seed."""
+
+    def __init__(self, rng):
+        super().__init__(rng)
+        self._founders = list(HOSTS[: rng.choice((1, 3, 3))])
+        self._used, self._joins = list(self._founders), self._mix("join", "join", "standby")
+
+    def _setup(self):
+        return ["recommended", *(f"install {host}" for host in HOSTS), *self._clients_and_supervisor()]
+
+    def _revert(self):
+        return [*self._maybe(0.3, f"trust {self._one()}"), *super()._revert()]
+
+
+class _Reckless(_Simulated):
+    """Any kind of node and setting, and every step that the manual advises against."""
+
+    def __init__(self, rng):
+        super().__init__(rng)
+        self._ways = self._mix("snapshot", "files", "unflagged")
+
+    def _moves(self):
+        moves = super()._moves() | dict.fromkeys((self._render, self._roll_back, self._revert_several, self._trust), 2)
+        moves |= dict.fromkeys((self._forget_join, self._return_first, self._recover_any, self._outlive_snapshot), 4)
+        return moves | {self._restore: 6, self._night: 6, self._lose_founders: 5, self._restore_twice: 1}
+
+    def _faults(self):
+        return [*super()._faults(), self._advertise]
+
+    def _setup(self):
+        rng = self._rng
+        yield from [*super()._setup(), *self._clients_and_supervisor(), *self._maybe(0.2, "tune compact_entries 5")]
+        yield from self._maybe(0.1, f"tune election_timeout_ms {rng.choice((200, 500, 2000))}")
+        yield from self._maybe(0.2, "tune remove_member_after_ms 5000", f"tune min_voters {rng.choice((1, 2, 3))}")
+        yield from self._maybe(0.1, "tune leader_moves_after_ms 1000", f"tune leader_priority 20 {rng.choice(HOSTS)}")
+
+    def _opening(self):
+        """The cluster may have been restored or recovered, or both, which leaves other files than a founding."""
+        rng = self._rng
+        if rng.random() < 0.2:
+            yield from [self._backup(), "write", f"{rng.choice(('rollback', 'restore'))} n1 {self._backups[-1]}"]
+            yield from [*self._maybe(0.6, "recover n1"), "start n1", "settle", self._copy("n1")]
+        elif rng.random() < 0.1:
+            yield from ["recover", self._copy("n1")]
+
+    def _settings_of_empty(self, host):
+        return [self._rng.choice((f"join {host}", f"render {host}", f"render {' '.join(self._founders)}"))]
+
+    def _settings_of_founders(self):
+        founders = " ".join(self._founders)
+        return self._maybe(0.8, f"render {founders}") + self._maybe(0.15, f"existing {founders}")
+
+    def _revert_several(self):
+        """Several nodes are copied at about the same time, and put back later."""
+        hosts = self._some()
+        yield from [self._copy(host) for host in hosts]
+        copies = self._copies[-len(hosts) :]
+        yield from [*self._rng.choice((self._grow, self._command, self._restart))(), "write", *self._stop(hosts)]
+        for host, name in copies:
+            yield from self._put_back(host, name)
+
+    def _outlive_snapshot(self):
+        """A node runs on after its snapshot. Only its peers, which may restart too, can know that it has been put back."""
+        rng, host = self._rng, self._one()
+        yield from [*self._care(), self._copy(host), *self._maybe(0.5, *self._stop([host]), f"start {host}", "settle")]
+        yield from ["write", f"pause {rng.choice((1.5, 1.5, 7))}"]
+        stopped = rng.choice(([host], self._used))
+        yield from [*self._stop([host]), *self._maybe(0.5, "pause 0.3"), *self._stop(stopped)]
+        yield from [f"revert {' '.join(self._copies[-1])} unflagged", *self._starts(stopped), "pause 1"]
+
+    def _trust(self):
+        host = self._one()
+        yield from [self._copy(host), "write", *self._maybe(0.5, f"trust {host}"), *self._stop(self._some())]
+        yield from [*self._put_back(*self._copies[-1]), f"trust {host}", "settle"]
+
+    def _recover_any(self):
+        """`recover` runs on any node, perhaps beside the rest of its cluster."""
+        host = self._rng.choice(("n1", self._one()))
+        others = [one for one in self._used if one != host]
+        yield from [*self._maybe(0.5, *self._stop(self._used)), f"recover {host}", *self._maybe(0.5, self._copy(host))]
+        if emptied := [one for one in others if self._rng.random() < 0.6]:
+            yield from [
+                f"wipe {' '.join(emptied)}",
+                *self._maybe(0.7, f"{self._rng.choice(('join', 'standby'))} {' '.join(emptied)}"),
+            ]
+        yield from self._starts(others)
+
+    def _restore_twice(self):
+        """A backup is restored on several machines."""
+        hosts = self._rng.sample(self._used, min(len(self._used), 2))
+        yield from [] if self._backups else ["repair", self._backup()]
+        yield from [*self._stop(self._used), f"render {' '.join(self._used)}"]
+        yield from [*(f"restore {host} {self._backups[-1]}" for host in hosts), *self._starts(hosts)]
+
+    def _return_first(self):
+        """After an outage, a node without the cluster's data starts first. The others come when it may already serve."""
+        rng, host = self._rng, self._often_joiner()
+        yield from [] if self._backups else ["repair", self._backup()]
+        ways = [[f"wipe {host}", f"render {host}", f"start {host}"]] * 2
+        ways += [[*self._maybe(0.5, f"render {host}"), f"restore {host} {self._backups[-1]}", f"start {host}"]]
+        ways += [self._put_back(host, name) for owner, name in self._copies if owner == host]
+        is_partition = self._network != "loopback" and rng.random() < 0.5
+        yield from ["repair", *([f"partition {host} {' '.join(HOSTS)}"] if is_partition else self._stop(self._used))]
+        yield from [*rng.choice(ways), "settle", *self._maybe(0.3, *self._stop([host]), f"start {host}")]
+        yield from ["heal", *self._starts(self._used), "settle"]
+        yield from self._maybe(0.5, *self._maybe(0.3, *self._stop(self._used)), f"start {host}", "settle")
+
+    def _advertise(self):
+        host = self._one()
+        return [*self._stop([host]), f"advertise {host} {' '.join(self._some())}", f"start {host}", "settle"]
