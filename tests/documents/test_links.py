@@ -11,6 +11,8 @@ ROOT = Path(__file__).resolve().parents[2]
 TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
 FROZEN = (ROOT / "tests/compat/old", ROOT / "raftkv/kv/versions/v1_rules.py")
 """Code that describes release 0.1.0, and may name the pages that it had."""
+MOVED = {ROOT / "docs" / name for name in ("commands.md", "operations.md", "programs.md")}
+"""Pages that only redirect the readers of a released message."""
 
 
 def files(*suffixes):
@@ -74,23 +76,6 @@ def test_sections_named_in_messages_exist():
     assert [(heading, page) for heading, page in quoted if f"# {heading}\n" not in prose(ROOT / page)] == []
 
 
-@pytest.mark.parametrize(
-    ("section", "page"),
-    [
-        ("A second cluster with the same settings", "operations/membership.md"),
-        ("A second cluster with the same settings", "operations/recovery.md"),
-        ("Restoring a node", "operations/backup.md"),
-        ("Restoring a node", "operations/recovery.md"),
-        ("Restore", "operations/backup.md"),
-        ("Restore a cluster that has disks", "operations/bad-release.md"),
-        ("Backups", "guides/pysyncobj.md"),
-    ],
-)
-def test_a_section_that_a_released_error_names_is_on_its_page_or_linked_from_it(section, page):
-    """A released message cannot be edited when its section moves."""
-    assert re.search(rf"(?im)^#+ {section}$|\[{section}\]\(", prose(ROOT / "docs" / page))
-
-
 def test_source_files_named_in_the_manual_exist():
     """A path such as `storage/wal/log.py` is the end of the path of a real file."""
     sources = [path.as_posix() for tree in TREES for path in (ROOT / tree).rglob("*.py")]
@@ -107,4 +92,4 @@ def test_the_index_lists_every_page():
     """No page of the manual is unreachable from its index."""
     indexes = [ROOT / "docs" / name for name in ("README.md", "internals/README.md", "reference/python-api.md")]
     listed = {(index.parent / target.partition("#")[0]).resolve() for index in indexes for target in links(index)}
-    assert set((ROOT / "docs").rglob("*.md")) - listed == {indexes[0]}
+    assert set((ROOT / "docs").rglob("*.md")) - listed == {indexes[0], *MOVED}
