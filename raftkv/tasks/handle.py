@@ -161,6 +161,8 @@ class HandleOperations:
                 await self._backend.sleep(RETRY_S)
             if found is not None and found[b"state"] in FINISHED:
                 return found
+            if found is not None and (custodian := Custodian.current) is not None:
+                custodian.note_unfinished(found, begin_s, deadline_s)
             if monotonic() >= deadline_s:
                 hint = "; is a worker running that knows it?" if found and not found[b"attempts"] else ""
                 raise TimeoutError(f"the task {self.id} did not finish within {timeout_s:g} s{hint}")
