@@ -30,16 +30,60 @@ def test_a_closed_node(tmp_path):
     assert sum(path.stat().st_size for path in tmp_path.rglob("*")) >> 20 == 64
 """
 
+STUCK = """
+import asyncio, threading, pytest, raftkv
 
-def run_tests(text: str, directory: Path) -> str:
+def plain():
+    threading.Event().wait()
+
+async def coroutine():
+    await asyncio.Event().wait()
+
+def prepare(cluster, function):
+    tasks = raftkv.Tasks(cluster.client)
+    tasks.task(function, retries=3).enqueue()
+    return tasks
+
+@pytest.mark.timeout(2)
+@pytest.mark.parametrize("function", [plain, coroutine])
+def test_a(raftkv_single_node, function):
+    raftkv_single_node.run_tasks(prepare(raftkv_single_node, function), check=False)
+
+@pytest.mark.timeout(2)
+@pytest.mark.asyncio
+@pytest.mark.parametrize("function", [plain, coroutine])
+async def test_b(raftkv_single_node, function):
+    await raftkv_single_node.run_tasks_async(prepare(raftkv_single_node, function), check=False)
+
+def test_next(raftkv_single_node):
+    assert len(raftkv_single_node.run_tasks(prepare(raftkv_single_node, lambda: None))) == 1
+"""
+
+DEBUGGED = """
+import raftkv
+
+def test_it(raftkv_single_node):
+    tasks = raftkv.Tasks(raftkv_single_node.client)
+
+    @tasks.task(timeout=0.5)
+    def debugged():
+        breakpoint()
+        return 1
+
+    debugged.enqueue()
+    assert [each.outcome for each in raftkv_single_node.run_tasks(tasks)] == ["done"]
+"""
+
+
+def run_tests(text: str, directory: Path, *options: str, typed: str = "") -> str:
     """What pytest says of a file that holds `text`."""
     (directory / "test_program.py").write_text(text, encoding="utf-8")
     without = [
         word for name in ("cacheprovider", "timeout", "xdist", "hypothesispytest") for word in ("-p", f"no:{name}")
     ]
-    command = [sys.executable, "-m", "pytest", "-q", *without]
+    command = [sys.executable, "-m", "pytest", "-q", *without, *options]
     ended = subprocess.run(
-        command, cwd=directory, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+        command, cwd=directory, input=typed, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
     )
     return ended.stdout + ended.stderr
 
@@ -51,8 +95,8 @@ def test_a_project_that_does_not_use_it_loads_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_a_closed_node_keeps_64_mib_unless_pytest_is_configured_as_the_guide_says(tmp_path: Path) -> None:
-    guide = (ROOT / "docs/guides/testing.md").read_text(encoding="utf-8")
+def test_a_closed_node_keeps_64_mib_unless_pytest_is_configured_as_the_manual_says(tmp_path: Path) -> None:
+    guide = (ROOT / "docs/reference/testing.md").read_text(encoding="utf-8")
     [setting] = re.findall(r"`(tmp_path_retention_policy = .*?)`", guide)
     options = f'[tool.pytest.ini_options]\n{setting}\naddopts = "--basetemp=base"\n'
     (tmp_path / "pyproject.toml").write_text(options, encoding="utf-8")
@@ -61,9 +105,13 @@ def test_a_closed_node_keeps_64_mib_unless_pytest_is_configured_as_the_guide_say
 
 
 @pytest.mark.long
-def test_the_examples_of_the_guide_pass(tmp_path: Path) -> None:
-    """Every Python block of docs/guides/testing.md is run as it stands."""
-    guide = (ROOT / "docs/guides/testing.md").read_text(encoding="utf-8")
-    blocks = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
-    text = "\n".join(blocks)
-    assert f"{text.count('def test_')} passed" in run_tests(text, tmp_path)
+def test_pytest_timeout_ends_a_stuck_task_and_the_next_test_runs(tmp_path: Path) -> None:
+    output = run_tests(STUCK, tmp_path, "-p", "timeout", "-o", "timeout_func_only=true")
+    assert "4 failed, 1 passed" in output, output
+    assert len(re.findall(r"(?m)^FAILED .*Timeout", output)) == 4, output
+
+
+@pytest.mark.long
+def test_no_time_limit_interrupts_the_debugger(tmp_path: Path) -> None:
+    output = run_tests(DEBUGGED, tmp_path, typed="import time; time.sleep(1)\ncontinue\n")
+    assert "1 passed" in output, output
