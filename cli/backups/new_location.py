@@ -10,7 +10,7 @@ def new_location_step(*, is_sharded: bool) -> str:
     """Return the step, in lines. The commands do not know the nodes' settings."""
     nodes = "the nodes of all groups" if is_sharded else "every node"
     return (
-        f"If the cluster has a continuous backup, first give {nodes} a new backup_to.\n"
+        f"If the cluster has a continuous backup, give {nodes} a new backup_to before you start any.\n"
         "Change it in the directory of `raftkv init` too, such as prod/, from which added nodes get their settings.\n"
         "In the former location the backup would fork, and `raftkv backup verify` and the next restore would fail."
     )

@@ -63,7 +63,11 @@ def test_recover_advises_the_backup_before_and_a_new_location_afterwards(tmp_pat
     written(tmp_path, 5).close()
     recover = ["recover", "--data-dir", str(tmp_path)]
     shown = CliRunner().invoke(main, [*recover, "--show"]).stdout
-    assert ("raftkv backup list" in shown, "beyond entry 5" in shown, "new backup_to" in shown) == (True, True, False)
+    assert ("raftkv backup list" in shown, "of every remaining node" in shown, "new backup_to" in shown) == (
+        True,
+        True,
+        False,
+    )
     name = json.loads(CliRunner().invoke(main, [*recover, "--json"]).stdout)["cluster"]
     assert "new backup_to" in CliRunner().invoke(main, [*recover, "--cluster-name", name]).stdout
     done = CliRunner().invoke(main, [*recover, "--cluster-name", name, "--json"])
