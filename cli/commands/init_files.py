@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import expand_path, read_bytes
+from raftkv.text.files import expand_path, plain_secret, read_bytes
 from raftkv_cli.commands.init_plan import PlannedNode, Written
 from raftkv_cli.commands.tls import quoted
 
@@ -30,10 +30,14 @@ def _copies(written: Written, setting: str) -> dict[Path, bytes]:
     return copies
 
 
+def _plain(data: bytes) -> bytes:
+    return plain_secret(data.strip())
+
+
 def holds(path: Path, data: bytes) -> bool:
-    """Return whether `path` is a readable file with `data`, apart from surrounding whitespace."""
+    """Return whether `path` is a readable file with `data`, apart from its encoding and surrounding whitespace."""
     with suppress(InvalidSettings):
-        return os.path.isfile(path) and read_bytes(path, what="the file").strip() == data.strip()
+        return os.path.isfile(path) and _plain(read_bytes(path, what="the file")) == _plain(data)
     return False
 
 
@@ -41,7 +45,7 @@ def outdated_files(directory: Path, written: Written, shared: Mapping[str, bytes
     """Yield a warning for each of the `shared` files that no earlier node uses, as after a change in their copies only."""
     for setting, name in SHARED_FILES.items():
         copies = _copies(written, setting)
-        if copies and all(data.strip() != shared[name].strip() for data in copies.values()):
+        if copies and all(_plain(data) != _plain(shared[name]) for data in copies.values()):
             yield (
                 f"the new nodes get {quoted(directory / name)}, which differs from the {setting} of the earlier nodes, "
                 f"such as {quoted(min(copies))}; replace whichever is outdated before you start them"
@@ -65,7 +69,7 @@ def further_files(
                 for node in nodes
                 if not (contents and node.client.is_loopback)
             ]
-        elif len({data.strip() for data in contents}) == 1:
+        elif len({_plain(data) for data in contents}) == 1:
             files |= {directory / node.name / path: min(contents) for node in nodes}
         else:
             cause = "the earlier nodes' copies differ" if contents else "no earlier node has a readable copy here"

@@ -310,3 +310,11 @@ def test_join_names_a_backup_setting_that_it_leaves_out(tmp_path):
     init_with_key(tmp_path)
     change_settings(tmp_path, "/backups", "/moved", names=["n1"])
     assert "no backup_to" in join(tmp_path)
+
+
+def test_join_takes_a_file_that_an_editor_has_saved_again_for_the_same(tmp_path):
+    init_with_key(tmp_path)
+    for file in (tmp_path / "prod/n1/backup.key", tmp_path / "prod/password"):
+        file.write_text(file.read_text(), encoding="utf-8-sig", newline="\r\n")
+    assert join(tmp_path) == ""
+    assert (tmp_path / "prod/n3/backup.key").read_bytes() == PASSPHRASE
