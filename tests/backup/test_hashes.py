@@ -52,7 +52,8 @@ def test_a_path_is_resolved_as_the_node_resolves_it(tmp_path, monkeypatch):
     (tmp_path / "link").symlink_to("backups")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
-    assert all(hashes(str(tmp_path / "backups")) & hashes(other) for other in ("backups", "~/backups", "link"))
+    others = "backups", "~/backups", "link", f"file://{tmp_path}/link"
+    assert all(hashes(str(tmp_path / "backups")) & hashes(other) for other in others)
 
 
 def test_a_path_that_is_a_link_on_one_machine_only_is_no_difference(tmp_path):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from raftkv.admin.diagnosis.backup_settings import differences_between
 from raftkv.admin.diagnosis.checks import CHECKS
+from raftkv.admin.diagnosis.doctor import _gaps
 from raftkv.admin.diagnosis.survey import Survey
 from raftkv.codec.status import BackupLogReport, ClusterStatus, NodeReport, NodeStatus
 from raftkv_cli.main import main
@@ -35,7 +36,7 @@ def survey(locations=("a", "a", "a"), passphrases=(), standbys=()):
         pytest.param(survey(["a", "b", "c"]), ["n2 has another backup_to", "n3 has another"], id="all differ"),
         pytest.param(survey(["a", "b", "ab"]), [], id="rotation of the secret"),
         pytest.param(survey(["a", "", "a"]), [], id="older node"),
-        pytest.param(survey(["", "a", "b"]), ["n3 has another backup_to than n2,"], id="older leader"),
+        pytest.param(survey(["", "a", "b"]), ["n3 has another backup_to than n2;"], id="older leader"),
         pytest.param(survey(["a", "a", None]), ["leads: n3"], id="no location"),
         pytest.param(survey(["a", "a", "b"], standbys=["n3"]), [], id="standby"),
         pytest.param(survey(passphrases=["", "", ""]), [], id="no encryption"),
@@ -53,6 +54,15 @@ def test_a_group_with_a_location_of_its_own_is_named():
     groups = {"home": survey(), "g1": survey(["b"]), "g2": survey(["a"]), "older": survey([""])}
     [(problem, _)] = differences_between(groups)
     assert problem.startswith("group g1 (n1) has another backup_to than g2, home")
+
+
+def test_a_voter_that_cannot_be_asked_is_named_in_a_note():
+    surveyed = survey()
+    assert _gaps([surveyed]) == []
+    del surveyed.reports["n3"]
+    [gap] = _gaps([surveyed])
+    assert "n3" in gap
+    assert _gaps([replace(surveyed, unanswered={"n3": "it is down"})]) == []
 
 
 def test_the_advice_on_a_fork_names_both_causes():

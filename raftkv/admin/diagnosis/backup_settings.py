@@ -36,7 +36,10 @@ def differences(survey: Survey) -> Iterator[tuple[str, str]]:
     """Yield each difference between the voters of one group, with the next step."""
     change = "in its settings and in the directory of `raftkv init`, and restart those that change"
     for name, usual in _differing(_location_hashes(survey)):
-        problem = f"{name} has another backup_to than {usual}, so each location lacks the writes that go to the other"
+        problem = (
+            f"{name} has another backup_to than {usual}; unless both lead to one place, each lacks the writes that go "
+            "to the other"
+        )
         yield problem, f"give every voter the same backup_to, {change}"
     keyed = {name: [hashed] for name, hashed in survey.passphrase_hashes.items() if hashed}
     advice = f"give every voter the same backup_key_file, {change}"

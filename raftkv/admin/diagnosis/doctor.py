@@ -11,7 +11,7 @@ from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.backup_settings import differences_between
 from raftkv.admin.diagnosis.checks import CHECKS, Finding, advice_on_connecting, unused_checks
 from raftkv.admin.diagnosis.groups import library_findings, settled, shard_findings, survey_groups
-from raftkv.admin.diagnosis.survey import Survey, survey_nodes
+from raftkv.admin.diagnosis.survey import Survey, backup_voters, survey_nodes
 from raftkv.admin.sharding.groups import FoundGroup, find_groups
 from raftkv.errors import RaftkvError
 
@@ -66,7 +66,14 @@ def _gaps(surveys: Collection[Survey]) -> list[str]:
     for survey in surveys:
         for name, reason in survey.passphrase_errors.items():
             by_reason.setdefault(reason, []).append(name)
-    return [f"the passphrase was not compared on {', '.join(names)}: {reason}" for reason, names in by_reason.items()]
+    gaps = [f"the passphrase was not compared on {', '.join(names)}: {reason}" for reason, names in by_reason.items()]
+    if private := [name for survey in surveys if backup_voters(survey) for name in _unasked_voters(survey)]:
+        gaps.append(f"the settings were not compared on {', '.join(private)}, for lack of a client port")
+    return gaps
+
+
+def _unasked_voters(survey: Survey) -> list[str]:
+    return [name for name in survey.status.voters if name not in survey.reports and name not in survey.unanswered]
 
 
 def _lack_backups(surveys: Collection[Survey]) -> bool:
