@@ -211,14 +211,52 @@ def test_a_node_that_was_started_at_import_runs_in_each_test(new_node, shared):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("shared", [False, True])
+def test_the_client_of_a_node_that_was_started_at_import_moves_too(new_node, shared):
+    node = new_node(shared=shared).start()
+    client = node.client.reading("local")
+    tasks = raftkv.Tasks(client)
+    client.set("real", 1)
+    assert client.get("real") == b"1"
+
+    @tasks.task
+    def count(job: raftkv.Job) -> None:
+        job.writes.incr("real", 10)
+
+    for _ in range(2):
+        with Cluster(1) as cluster:
+            cluster.redirect(tasks)
+            count.enqueue()
+            cluster.run_tasks(tasks)
+            assert client.get("real") == node.client.get("real") == cluster.client.get("real") == b"10"
+        with pytest.raises(raftkv.Unavailable):
+            client.get("real")
+    with node:
+        assert node.client.get("real") == b"1"
+
+
+@pytest.mark.long
+def test_what_a_second_cluster_has_taken_returns_to_the_first(development, cluster, new_node, tmp_path):
+    client, node = raftkv.connect(development.url), new_node()
+    cluster.redirect(client, node)
+    with Cluster(1) as second:
+        second.redirect(client, node)
+        client.set("count", 10)
+    with node:
+        assert [each.incr("count") for each in (client, node.client, raftkv.connect(development.url))] == [1, 2, 3]
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.long
 def test_a_directory_can_be_redirected_before_the_import(new_node, tmp_path):
     with Cluster(1) as cluster:
         cluster.redirect(tmp_path / "data")
-        hits = raftkv.ReplicatedCounter(new_node(shared=True).start(), "hits")
-        assert hits.add() == 1
+        node = new_node(shared=True).start()
+        hits, client = raftkv.ReplicatedCounter(node, "hits"), node.client
+        assert (hits.add(), client.incr("direct")) == (1, 1)
     with Cluster(1) as cluster:
         cluster.redirect(tmp_path / "data")
-        assert hits.add() == 1
+        assert (hits.add(), client.incr("direct")) == (1, 1)
     assert list(tmp_path.iterdir()) == []
 
 

@@ -282,6 +282,35 @@ def test_a_wait_for_another_task_names_run_tasks_as_the_cause(cluster, tasks, ti
 
 
 @long
+def test_so_does_a_wait_in_a_thread_that_the_task_has_started(cluster, tasks):
+    child = tasks.task(name="child")(lambda: None)
+
+    @tasks.task
+    def parent() -> None:
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(child.options(immediate=True).enqueue().result, 0.1).result()
+
+    parent.enqueue()
+    with pytest.raises(raftkv.TaskFailed, match="run_tasks"):
+        cluster.run_tasks(tasks)
+
+
+@long
+def test_tasks_use_the_database_of_their_client(cluster):
+    with raftkv.connect(cluster.url, db=3) as client:
+        tasks = raftkv.Tasks(client)
+
+        @tasks.task
+        def again(job: raftkv.Job) -> None:
+            job.writes.incr("runs")
+            again.options(delay=1000).enqueue()
+
+        again.enqueue()
+        cluster.run_tasks(tasks, over=3500)
+        assert (client.get("runs"), cluster.client.get("runs")) == (b"4", None)
+
+
+@long
 def test_a_wait_for_a_lock_of_the_test_names_the_lock(cluster, tasks):
     tasks.task(name="wait")(lambda: raftkv.Lock(cluster.client, "report").acquire()).enqueue()
     with raftkv.Lock(cluster.client, "report"), pytest.raises(raftkv.TaskFailed, match="report"):
