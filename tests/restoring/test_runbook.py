@@ -25,7 +25,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs/operations/bad-release.md"
 def follow(heading, answer="y", exit_code=0):
     """Run the commands of one section, and return their output."""
     section = PAGE.read_text(encoding="utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    lines = "".join(re.findall(r"(?ms)^```sh\n(.*?)^```$", section)).splitlines()
+    lines = "".join(re.findall(r"(?ms)^ *```sh\n(.*?)^ *```$", section)).splitlines()
     assert lines
     commands = [shlex.split(os.path.expandvars(line))[1:] for line in lines]
     return "".join(invoke(*command, answer=answer, exit_code=exit_code).output for command in commands)

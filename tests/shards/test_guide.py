@@ -1,4 +1,4 @@
-"""Follows docs/operations/sharding.md, with its commands as they are printed and only the addresses replaced."""
+"""Follows docs/operations/sharding.md, with its commands as they are printed, but on loopback and without systemd."""
 
 import json
 import re
@@ -18,11 +18,15 @@ import pytest
 import raftkv
 from raftkv.net.loopback import Ports
 from raftkv_cli.polling import wait_until
+from tests.deploy.manual import step
 from tests.shards.commands import run
 
-PAGE = (Path(__file__).parents[2] / "docs/operations/sharding.md").read_text()
-INIT, NODE, ADD, HEALTH, RESTORE, RESUME = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
+INIT, ADD, HEALTH = (step("sharding", "Add a group", words) for words in ("init", "shard add", "health"))
+RESTORE, RESUME = (step("sharding", "Operating groups", words) for words in ("backup restore", "shard resume"))
+NODE = "raftkv node --config prod/n4/raftkv.toml"
 CLIENT = "--config", "prod/client.toml"
+CONFIG = " ".join(CLIENT)
+"""Stands for the RAFTKV_CONFIG of the runbooks."""
 DEADLINE_S = 120
 
 
@@ -35,6 +39,7 @@ class Site:
 
     def words(self, line, shift=0):
         """Return the arguments of a command. `shift` takes it from the page's n4, n5 and n6 to other nodes."""
+        line = line.replace("/var/lib/raftkv", "prod/n4/data")
         line = re.sub(r"(\bn|10\.0\.0\.)([456])\b", lambda found: f"{found[1]}{int(found[2]) + shift}", line)
 
         def address(found):
@@ -119,9 +124,9 @@ def test_a_secure_cluster_grows_to_three_groups_under_writes_and_is_restored(tmp
                     site.run(INIT, shift)
                     site.start(4 + shift, 5 + shift, 6 + shift)
                     site.await_first_start(4 + shift, 5 + shift, 6 + shift)
-                    site.run(f"{ADD} --pause 60", shift, typed="y\n")  # the machine may be busy
+                    site.run(f"{ADD} {CONFIG} --pause 60", shift, typed="y\n")  # the machine may be busy
                     wait_until("health", site.voters, DEADLINE_S)
-                    site.run(HEALTH)
+                    site.run(f"{HEALTH} {CONFIG}")
             finally:
                 stop.set()
             expected |= {key: str(count) for writer in writers for key, count in writer.result().items()}
@@ -139,7 +144,7 @@ def test_a_secure_cluster_grows_to_three_groups_under_writes_and_is_restored(tmp
             site.run(RESTORE.replace("BACKUP", str(backups_since(now_ms)[group["name"]])), number - 4)
             site.start(number)
         wait_until("the restored nodes", lambda: all(map(site.leads, (1, 4, 7))), DEADLINE_S)
-        site.run(RESUME.replace(",", ",10.0.0.7:7001,"))
+        site.run(f"{RESUME} {CONFIG}".replace(",", ",10.0.0.7:7001,"))
         site.start(2, 3, 5, 6, 8, 9)
         site.await_voters((1, 2, 3), (4, 5, 6), (7, 8, 9))
         lines = map(json.loads, run(None, "export", *CLIENT).splitlines()[1:-1])
