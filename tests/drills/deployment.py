@@ -120,6 +120,11 @@ class Deployment:
         self.nodes[name] = self._stack.enter_context(node)
         self._releases[name] = release
 
+    def set_join(self, name, member):
+        """Replace a node's table `[cluster]`, or its earlier `join`, as the runbooks do before it starts empty."""
+        kept = re.sub(r"(?ms)^join = .*?\n|^\[cluster].*", "", self._initial_settings[name])
+        self._initial_settings[name] = f'join = "{HOST}:{self.ports[member] + 100}"\n{kept}'
+
     def stop(self, name):
         """Stop a node as the upgrade guide says."""
         if needs_kill(self._releases[name]) and self.program is NODE:

@@ -61,9 +61,10 @@ def restore(deployment):
     deployment.run("backup", "verify", *backup)
     data, peer = deployment.prod / "n1" / "data", f"{HOST}:{deployment.ports['n1'] + 100}"
     deployment.run("backup", "restore", *backup, "--data-dir", data, "--name", "n1", "--peer", peer)
+    for name in FOUNDERS[1:]:
+        deployment.set_join(name, "n1")
     for name in FOUNDERS:
         deployment.start(name)
-    for name in FOUNDERS:
         deployment.wait_until_ready(name)
 
     def has_all_voters():
