@@ -93,9 +93,7 @@ class Terminal:
         (self._exchange / "output").write_text("")
         if program == "systemctl":
             _control_service(machine, words, may_block)
-        elif machine and words == ["node", "--config", str(machine.toml)]:  # in a terminal of its own
-            machine.start()
-        elif words[0] == "node":
+        elif words[0] == "node":  # in a terminal of its own
             self._day.start_copy(words, directory, config)
         else:
             variables = {**(machine.variables if machine else {}), "RAFTKV_CONFIG": config}

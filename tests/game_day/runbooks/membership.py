@@ -78,5 +78,6 @@ def swap_machine(day, page):
     page.step("Look at the plan").run()
     page.step("If Redis clients use n1")
     page.step("Give n1's vote to n4").run()
+    page.step("Remove the setting").run()
     page.step("Take steps 3 and 5 to 7 of Remove a node")
     remove_node(day, n1, n4, is_member=False)

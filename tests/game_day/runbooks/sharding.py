@@ -3,6 +3,7 @@
 import re
 
 from tests.game_day.runbook import examples, runbook
+from tests.game_day.runbooks.checklist import check_the_cluster
 from tests.game_day.runbooks.deploy import set_up_machine
 
 
@@ -10,16 +11,17 @@ from tests.game_day.runbooks.deploy import set_up_machine
 def add_group(day, page):
     n4, n5, n6 = group = [day.new_machine() for _ in range(3)]
     page.replacements = examples(n1=day.shuffled()[0], n4=n4, n5=n5, n6=n6)
-    page.step("raftkv init").run()
-    start = page.step("raftkv node")
+    page.step("Check your programs")
+    page.step("Write the directories").run()
+    start = page.step("Set up their machines")
     for machine in group:
         set_up_machine(day, machine)
-        start.run(machine, replacing={"prod/n4/raftkv.toml": "/etc/raftkv/raftkv.toml"})
-    for machine in group:
-        machine.wait_until_ready()
-    page.step("raftkv shard add").run(typed="y\n")
+    start.run_on(group)
+    page.step("Make them a group").run(typed="y\n")
     day.second_group = group
-    page.step("raftkv health").run()
-    # "What changes for programs" asks for this.
+    page.step("Check that all groups serve").run()
+    page.step("Add the new nodes to server")
     servers = ",".join(machine.client for machine in day.all_machines)
     day.client_toml.write_text(re.sub(r"(?m)^server =.*", f'server = "{servers}"', day.client_toml.read_text()))
+    page.step("Check the cluster")
+    check_the_cluster(day)
