@@ -129,6 +129,13 @@ class _Simulated(Script):
             yield from self._start_again(host)
         yield from [*self._starts(lagging), "settle", *self._maybe(0.5, *self._pause())]
 
+    def _revert(self):
+        """The copy may be of a node that has just stopped."""
+        host = self._rng.choice(("n1", self._one()))
+        if self._rng.random() < 0.35:
+            yield from [*self._stop([host]), self._copy(host), f"start {host}", "settle", "write"]
+        yield from super()._revert()
+
     def _recover(self):
         return [
             *self._maybe(0.5, f"wipe {' '.join(self._some())}"),
@@ -177,7 +184,13 @@ class _Reckless(_Simulated):
     def _moves(self):
         moves = super()._moves() | dict.fromkeys((self._render, self._roll_back, self._revert_several, self._trust), 2)
         moves |= dict.fromkeys((self._forget_join, self._return_first, self._recover_any, self._outlive_snapshot), 4)
-        return moves | {self._restore: 6, self._night: 6, self._lose_founders: 5, self._restore_twice: 1}
+        return moves | {
+            self._restore: 6,
+            self._night: 6,
+            self._lose_founders: 5,
+            self._restore_twice: 2,
+            self._restore_elsewhere: 2,
+        }
 
     def _faults(self):
         return [*super()._faults(), self._advertise]
@@ -240,6 +253,13 @@ class _Reckless(_Simulated):
             ]
         yield from self._starts(others)
 
+    def _restore_elsewhere(self):
+        """A backup is restored on a machine that no member dials, so that only its own settings lead to the cluster."""
+        host = self._used[-1] if "n4" in self._used else "n4"
+        yield from ["repair", *([] if self._backups else [self._backup()]), f"member remove {host}", f"join {host}"]
+        yield from self._maybe(0.3, *self._restart())
+        yield from [f"restore {host} {self._backups[-1]}", f"start {host}", "settle"]
+
     def _restore_twice(self):
         """A backup is restored on several machines."""
         hosts = self._rng.sample(self._used, min(len(self._used), 2))
@@ -250,6 +270,9 @@ class _Reckless(_Simulated):
     def _return_first(self):
         """After an outage, a node without the cluster's data starts first. The others come when it may already serve."""
         rng, host = self._rng, self._often_joiner()
+        if "n4" not in self._used and rng.random() < 0.25:  # no member dials it
+            host = "n4"
+            yield "join n4"
         yield from [] if self._backups else ["repair", self._backup()]
         ways = [[f"wipe {host}", f"render {host}", f"start {host}"]] * 2
         ways += [[*self._maybe(0.5, f"render {host}"), f"restore {host} {self._backups[-1]}", f"start {host}"]]
