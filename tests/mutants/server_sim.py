@@ -210,6 +210,23 @@ def a_restarted_node_reads_its_old_state(patch):
     patch.setattr(connection, "LINEARIZABLE", Freshness(Level.LOCAL))
 
 
+@plant_in_servers("founder-is-dialed", "standby-stays-down", finds=rules.LISTENS)
+def a_stopped_standby_is_dialed_too_seldom(patch):
+    """A stopped standby is dialed less often than an empty node listens, although it never returns."""
+    _dial_dormant_members_every_two_seconds(patch)
+
+
+@plant_in_servers("wiped-node", "voter-returns-empty", finds=rules.KEEPS_DATA)
+def a_wiped_voter_keeps_its_incarnation(patch):
+    """The incarnation follows from the name, so a node that has lost its data votes like its predecessor."""
+    new_identity = data_directory.new_identity
+
+    def by_name(settings, contact):
+        return replace(new_identity(settings, contact), incarnation=int.from_bytes(settings.name.encode()))
+
+    patch.setattr(data_directory, "new_identity", by_name)
+
+
 @plant_in_servers("no-second-cluster", "second-founder-is-reached", finds=rules.RIVAL_STOPS)
 def a_second_founder_never_stops(patch):
     """A founder that has begun a second cluster goes on serving when a member of the first one dials it."""

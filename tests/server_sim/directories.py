@@ -26,6 +26,8 @@ class Directory:
         needs_flag: It is a snapshot that no node has marked as a copy yet, so each start gets `restored`.
         blind_excuse: Why it may count like any node although it is old: it was started without `restored`, or trusted.
         source: The copy from which it was started without `restored`, until its node has noticed that.
+        alarm_code: The code of its last alarm as an old copy.
+        is_trusted: The operator has given that code for this very directory.
         remembers: The copies of other nodes that it can prove to be old, each with the kind of its evidence.
         is_backup: It was restored from a backup, and the operator's cluster is another one.
         backup_keys: The writes that such a backup must have.
@@ -49,6 +51,8 @@ class Directory:
     needs_flag: bool = False
     blind_excuse: str = ""
     source: "Copy | None" = None
+    alarm_code: str = ""
+    is_trusted: bool = False
     remembers: dict = field(default_factory=dict)
     is_backup: bool = False
     backup_keys: list | None = None

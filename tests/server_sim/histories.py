@@ -2,6 +2,7 @@
 
 from tests.server_sim import commands, excuses, log
 from tests.server_sim.fleet import DEADLINE_S
+from tests.server_sim.ledger import voters_of
 
 JOIN_S = 1
 """How long the operator waits for the other members to get the data."""
@@ -11,7 +12,7 @@ def go_on_after(fleet, ended):
     """Accept an excused loss. The other directories, and most copies, are of a history that has ended."""
     heir, ledger = ended.heir, fleet.ledger
     keys = ledger.keys_up_to(ended.common) if ended.common is not None else heir.directory.backup_keys or ()
-    if heir and heir.node and tuple(heir.node.configuration.voters) == (heir.name,):
+    if heir and heir.node and heir.node.is_running and voters_of(heir.node.configuration) == {heir.name}:
         log.note("operator", f"keeps the cluster of {heir.name}")
         _discard_others(fleet, heir)
         fleet.checker.begin_history(keys, ended.excuse, f"{heir.name} goes on")

@@ -29,10 +29,14 @@ class Ledger:
         """The incarnations that a committed change has ever removed or replaced."""
         self.banned = {}
         """The names of the incarnations that `raftkv member remove` has removed, and that have not been added since."""
+        self.unnoticed = set()
+        """Those among them that waited to replace a member, of which a new leader may not have heard yet."""
         self.admitted = []
         """The directories for which `raftkv member replace` was run."""
         self.leaders = {}
         """The process that was first elected in each term."""
+        self.elected_s = 0.0
+        """The time of the last election."""
         self.blind_votes = {}
         """By term and candidate, if any: an old copy that counted, its excuse, and its last committed entry."""
 

@@ -35,10 +35,10 @@ class Marks:
                 continue
             if host.node.is_marked:
                 if SCHEDULER.now_s > host.process.marked_s + WRITE_S:
-                    directory.blind_excuse, directory.source = "", None
+                    directory.blind_excuse = ""
             elif not directory.blind_excuse and directory.last < directory.owed:
                 return f"{host.name} was put back from a copy and has not caught up, but is not marked"
-            elif directory.source and not host.process.marked_s and (proof := _proof(host, members)):
+            elif directory.source and (proof := _proof(host, members)):
                 return f"{host.name} was put back from a snapshot and is not marked, although {proof}"
         return None
 
