@@ -5,6 +5,13 @@ Such a cluster does not claim to descend from the earlier one, because that clai
 
 from __future__ import annotations
 
+from typing import Final
+
+EARLIER_LOCATION_STEP: Final = (
+    "If the nodes' backup_to has changed since this backup, first give them an unused one, or their backup would fork."
+)
+"""For a restore that continues the backup in its source, which need not be the nodes' location any more."""
+
 
 def new_location_step(*, is_sharded: bool) -> str:
     """Return the step, in lines. The commands do not know the nodes' settings."""

@@ -99,3 +99,12 @@ def test_only_a_restore_that_would_fork_the_backup_asks_for_a_new_location(tmp_p
     assert not asks(tmp_path / "manual", "b", "--new-cluster")
     assert not asks(backups, "c")
     assert not asks(scheduled, "d")
+
+
+def test_the_restore_of_a_continuous_backup_warns_of_a_location_that_has_changed_since(tmp_path, backups):
+    """The command cannot know the nodes' settings."""
+    with logging_node(tmp_path / "data", backups) as node:
+        wait_for_backup(node)
+    place = "--name", "n1", "--peer", free_address(), "--data-dir"
+    assert "backup_to has changed" in run("restore", backups, *place, tmp_path / "a")
+    assert "backup_to has changed" not in run("restore", backups, *place, tmp_path / "b", "--new-cluster")
