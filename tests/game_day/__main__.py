@@ -53,7 +53,7 @@ def _play_all(chain, seed, omitted, keep):
     "--part", "share", type=part, default="1/1", metavar="K/N", help="Run every Nth chain of those, from the Kth on."
 )
 @click.option("--seed", default=1, help="Chooses the nodes that the procedures affect.")
-@click.option("--without", metavar="WORDS", help="Leave out the commands of each step that has these words.")
+@click.option("--without", metavar="WORDS", multiple=True, help="Leave out the commands of steps with these words.")
 @click.option("--keep", is_flag=True, help="Keep the transcript and the machines also if there is no finding.")
 @click.option("--list", "lists", is_flag=True, help="List the procedures.")
 def main(chain, each, pairs, share, seed, without, keep, lists):

@@ -20,10 +20,10 @@ from tests.game_day.terminal import Terminal
 class Day:
     """`machines` are the members of the first group. `stack` ends what is started.
 
-    The operator leaves out the commands of each step that has the words `omitted`.
+    The operator leaves out the commands of each step that has one of the phrases in `omitted`.
     """
 
-    def __init__(self, root, stack, seed=0, omitted=None):
+    def __init__(self, root, stack, seed=0, omitted=()):
         self.root, self.stack, self.omitted = root, stack, omitted
         self.prod, self.client_toml = root / "prod", root / "prod/client.toml"
         self.installations, self.release = {}, "NEW"
@@ -52,6 +52,8 @@ class Day:
     @property
     def location(self):
         """The `backup_to` in `prod/`, as a page would write it."""
+        if not self.client_toml.exists():
+            return "s3://backups/raftkv"
         path = settings_in(self.prod / self.machines[0].name / "raftkv.toml")["backup_to"]
         return f"s3://backups/{Path(path).name}"
 

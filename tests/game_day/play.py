@@ -24,7 +24,7 @@ def _stages(day, name):
         PROCEDURES[name](day)
 
 
-def play(chain, root, seed=0, omitted=None):
+def play(chain, root, seed=0, omitted=()):
     """Return how many procedures have left the cluster in production shape, and the finding that ended the chain, if any."""
     passed = 0
     with ExitStack() as stack:

@@ -27,8 +27,8 @@ class Runbook:
     def __str__(self):
         return f"{self.page}, {self.heading}"
 
-    def steps(self, directory=OPERATIONS):
-        return steps_in(section(directory / self.page, self.heading))
+    def steps(self):
+        return steps_in(section(OPERATIONS / self.page, self.heading))
 
     def phrases(self):
         """Return the words by which the function names the steps."""
@@ -96,7 +96,7 @@ class OpenStep:
     def __init__(self, reader, step):
         self._reader, self._day = reader, reader.day
         self._script = step.script
-        self._is_omitted = bool(self._day.omitted) and self._day.omitted in step.prose
+        self._is_omitted = any(words in step.prose for words in self._day.omitted)
         self.is_pending = bool(self._script)
 
     def run(self, machine=None, *, replacing=(), **options):
@@ -105,10 +105,9 @@ class OpenStep:
         self.is_pending = False
         if self._is_omitted:
             return ""
-        replacements = {"s3://backups/raftkv": self._day.location} if self._day.ledger.keys else {}
+        replacements = {"s3://backups/raftkv": self._day.location}
         replacements |= self._reader.replacements | dict(replacing)
-        script = replace_examples(self._script, replacements) if replacements else self._script
-        return self._day.terminal.run(script, machine, **options)
+        return self._day.terminal.run(replace_examples(self._script, replacements), machine, **options)
 
     def run_on(self, machines, **options):
         """Run the commands on each of these machines, which may be none."""
@@ -121,8 +120,13 @@ class OpenStep:
 
     def run_for(self, machines):
         """Repeat the operator's commands, which show n1, for each of these machines."""
-        for machine in machines:
-            self.run(replacing=examples(n1=machine))
+        self.run_with(examples(n1=machine) for machine in machines)
+
+    def run_with(self, variants):
+        """Run the operator's commands once with each of these replacements, which may be none."""
+        self.is_pending = False
+        for replacements in variants:
+            self.run(replacing=replacements)
 
     def repeat_until_it_passes(self):
         def passes():

@@ -12,19 +12,20 @@ pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize(
-    ("procedure", "step", "finding"),
+    ("procedure", "steps", "finding"),
     [
-        ("recover", "new backup_to", "none continues the others"),
-        ("restore_manual", "new backup_to", "none continues the others"),
-        ("move", "address in prod/client.toml", "client.toml lists"),
-        ("put_back", "remove restored again", "raftkv.toml differs"),
-        ("take_keys", "raftkv import", "acknowledged writes"),
+        ("recover", ["new backup_to"], "none continues the others"),
+        ("recover", ["new backup_to", "Check the voters", "can be restored"], "raftkv backup restore exits with 1"),
+        ("restore_manual", ["new backup_to"], "none continues the others"),
+        ("move", ["address in prod/client.toml"], "client.toml lists"),
+        ("put_back", ["remove restored again"], "raftkv.toml differs"),
+        ("take_keys", ["raftkv import"], "acknowledged writes"),
     ],
 )
-def test_a_procedure_fails_without_a_step(tmp_path, monkeypatch, procedure, step, finding):
+def test_a_procedure_fails_without_a_step(tmp_path, monkeypatch, procedure, steps, finding):
     if sys.platform != "linux" or subprocess.run([*ISOLATED, "true"], check=False).returncode:
         pytest.skip("needs permission to create namespaces")
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    command = [sys.executable, "-m", "tests.game_day", procedure, "--without", step]
+    command = [sys.executable, "-m", "tests.game_day", procedure, *(f"--without={step}" for step in steps)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, finding in done.stdout) == (1, True), done.stdout + done.stderr

@@ -86,17 +86,14 @@ def delete_earlier_backups(day, page):
     page.step("Check the cluster")
     check_the_cluster(day)
     delete_location = page.step("delete the whole old location")
-    delete_location.run_on([])
-    for path in day.path_of("s3://backups").glob("raftkv*"):
-        if path != day.path_of(day.location):
-            delete_location.run(replacing={"s3://backups/raftkv": f"s3://backups/{path.name}"})
+    earlier = sorted(set(day.path_of("s3://backups").glob("raftkv*")) - {day.path_of(day.location)})
+    delete_location.run_with({"s3://backups/raftkv": f"s3://backups/{path.name}"} for path in earlier)
     listing = page.step("list the backup logs").run()
     delete_log = page.step("Delete each backup log that is continued or abandoned")
-    delete_log.run_on([])
-    for log, details in re.findall(r"(?m)^(\S+) \((?:continued|abandoned)\)\n((?:  .*\n)*)", listing):
-        for full in re.findall(r"full backup +([^:]+):", details) or [log]:
-            delete_log.run(
-                replacing={"raftkv-log-f7d1f949-5a0ad8d2": log, "raftkv-20270101T120440.835Z-f7d1f949": full}
-            )
+    delete_log.run_with(
+        {"raftkv-log-f7d1f949-5a0ad8d2": log, "raftkv-20270101T120440.835Z-f7d1f949": full}
+        for log, details in re.findall(r"(?m)^(\S+) \((?:continued|abandoned)\)\n((?:  .*\n)*)", listing)
+        for full in re.findall(r"full backup +([^:]+):", details) or [log]
+    )
     page.step("Check the cluster again")
     check_the_cluster(day)

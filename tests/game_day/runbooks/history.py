@@ -12,5 +12,5 @@ def undo_write(day, page):
     position = re.findall(r"(?m)^(\S+) .* FLUSHALL", writes)[-1]
     plan = page.step("Read the plan").run(replacing={"1042.3": position})
     page.step("Run the command in the last line")
-    day.terminal.run(plan.splitlines()[-1].replace(str(day.root) + "/", ""))
+    day.terminal.run(plan.splitlines()[-1].replace(f"{day.root}/", ""))  # the terminal refuses absolute paths
     page.step("Check the exit code")
