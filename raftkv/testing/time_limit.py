@@ -65,6 +65,11 @@ class TimeLimit:
 _current: Final[ContextVar[TimeLimit | None]] = ContextVar("raftkv.testing.limit", default=None)
 
 
+def has_limit() -> bool:
+    """Return whether the caller is a task or a start hook, or an asyncio task that one has started."""
+    return _current.get() is not None
+
+
 def check_limit() -> None:
     """Raise `Interrupted` if the caller runs under a limit that is over."""
     if (limit := _current.get()) is not None and limit.is_enforced:

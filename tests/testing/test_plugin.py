@@ -59,6 +59,32 @@ def test_next(raftkv_single_node):
     assert len(raftkv_single_node.run_tasks(prepare(raftkv_single_node, lambda: None))) == 1
 """
 
+STUCK_IN_A_THREAD = """
+import asyncio, threading, pytest, raftkv
+
+@pytest.fixture
+def tasks(raftkv_single_node):
+    tasks = raftkv.Tasks(raftkv_single_node.client)
+
+    @tasks.task
+    async def stuck():
+        await asyncio.to_thread(threading.Event().wait)
+
+    stuck.enqueue()
+    return tasks
+
+def test_a(raftkv_single_node, tasks):
+    with pytest.raises(raftkv.InvalidRequest, match="stuck"):
+        raftkv_single_node.run_tasks(tasks, max_seconds=0.2)
+
+@pytest.mark.asyncio
+async def test_b(raftkv_single_node, tasks):
+    assert await asyncio.to_thread(int) == 0
+    with pytest.raises(raftkv.InvalidRequest, match="stuck"):
+        await raftkv_single_node.run_tasks_async(tasks, max_seconds=0.2)
+    assert await asyncio.to_thread(int) == 0
+"""
+
 DEBUGGED = """
 import raftkv
 
@@ -109,6 +135,12 @@ def test_pytest_timeout_ends_a_stuck_task_and_the_next_test_runs(tmp_path: Path)
     output = run_tests(STUCK, tmp_path, "-p", "timeout", "-o", "timeout_func_only=true")
     assert "4 failed, 1 passed" in output, output
     assert len(re.findall(r"(?m)^FAILED .*Timeout", output)) == 4, output
+
+
+@pytest.mark.long
+def test_pytest_exits_although_a_task_is_stuck_in_to_thread(tmp_path: Path) -> None:
+    output = run_tests(STUCK_IN_A_THREAD, tmp_path)
+    assert "2 passed" in output, output
 
 
 @pytest.mark.long

@@ -367,6 +367,43 @@ def test_a_commit_waits_out_the_death_of_the_leader(raftkv_cluster):
 
 
 @long
+def test_an_outage_before_the_commit_ends_the_run_with_the_tasks_name(cluster, tasks):
+    tasks.task(name="outage")(lambda: cluster.kill(*cluster.nodes)).enqueue()
+    with pytest.raises(raftkv.Unavailable, match=r"(?s)within 5 s.*the task outage"):
+        cluster.run_tasks(tasks, max_seconds=4)
+
+
+@long
+def test_to_thread_gives_results_and_errors_and_leaves_no_thread(cluster, tasks, run):
+    threads, both = set(), threading.Barrier(2, timeout=DEADLINE_SECONDS)
+
+    def meet():
+        threads.add(threading.current_thread())
+        return both.wait()
+
+    @tasks.task
+    async def use_threads() -> None:
+        for _ in range(2):
+            assert set(await asyncio.gather(asyncio.to_thread(meet), asyncio.to_thread(meet))) == {0, 1}
+        await asyncio.to_thread(int, "text")
+
+    use_threads.enqueue()
+    assert [type(each.error) for each in run(tasks, check=False)] == [ValueError]
+    cluster.close()
+    assert [each.is_alive() for each in threads] == [False, False]
+
+
+@long
+def test_a_chain_of_delays_fits_into_their_sum_with_a_margin(cluster, tasks):
+    @tasks.task
+    def hourly() -> None:
+        hourly.options(delay=3600).enqueue()
+
+    hourly.options(delay=3600).enqueue()
+    assert len(cluster.run_tasks(tasks, over=timedelta(days=1, minutes=5))) == 24
+
+
+@long
 def test_only_the_queues_of_a_worker_are_served(cluster, tasks):
     task = tasks.task(name="task")(lambda: None)
     task.options(queue="unnamed").enqueue()
