@@ -13,6 +13,18 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(not shutil.which("unshare"), 
 ROOT = Path(__file__).resolve().parents[2]
 SETUP = 'ip link set lo up; cd "$PROJECT"; exec "$@"'
 
+IMPORTS = "import pytest, shop"
+
+STARTS_AT_IMPORT = """
+from pathlib import Path
+import raftkv
+
+node = raftkv.Node({directory}, client=None).start()
+items = raftkv.ReplicatedDict(node, "items")
+items["at import"] = 1
+lock = raftkv.Lock(node, "till")
+"""
+
 DJANGO_TASK = """
 from django.utils import timezone
 from django_tasks import task
@@ -48,9 +60,21 @@ def run_project(directory, files, **variables):
 
 
 def test_the_guide_on_testing(tmp_path):
-    shop, first, *others = blocks("testing", "python")
+    shop, first, conftest, *others = blocks("testing", "python")
     assert len(first.splitlines()) <= 10
-    run_project(tmp_path, {"shop.py": shop, "test_first.py": first, "test_others.py": "\n".join(others)})
+    files = {"shop.py": shop, "conftest.py": conftest, "test_early.py": project_file("wider_scopes")}
+    run_project(tmp_path, {**files, "test_first.py": first, "test_others.py": "\n".join([IMPORTS, *others])})
+
+
+@pytest.mark.parametrize("directory", ["Path(__file__).parent / 'data'", "'data'"])
+def test_the_guide_keeps_an_import_off_its_directory_wherever_pytest_runs(tmp_path, directory):
+    files = {
+        "project/app.py": STARTS_AT_IMPORT.format(directory=directory),
+        "project/conftest.py": block("testing", "import app\n"),
+        "project/test_it.py": project_file("started_at_import"),
+    }
+    run_project(tmp_path, files)
+    assert not list(tmp_path.rglob("data"))
 
 
 def test_the_guide_on_tasks_and_the_word_count(tmp_path):

@@ -3,6 +3,7 @@
 import asyncio
 import queue
 import threading
+import warnings
 from contextlib import suppress
 
 import pytest
@@ -258,6 +259,57 @@ def test_a_directory_can_be_redirected_before_the_import(new_node, tmp_path):
         cluster.redirect(tmp_path / "data")
         assert (hits.add(), client.incr("direct")) == (1, 1)
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.long
+def test_a_node_that_opens_another_directory_than_the_redirected_one_warns(cluster, new_node, tmp_path):
+    cluster.redirect(tmp_path / "elsewhere")
+    with pytest.warns(RuntimeWarning, match="elsewhere"):
+        new_node().start().close()
+    with warnings.catch_warnings(action="error", category=RuntimeWarning):
+        Cluster(1).start().close()
+        with raftkv.Node(tmp_path / "elsewhere"), new_node():
+            pass
+
+
+def test_a_directory_that_is_given_as_text_is_refused_with_the_remedy(cluster):
+    for text in ("data", "./data", "/var/lib/data"):
+        with pytest.raises(raftkv.InvalidSettings, match=r"pathlib\.Path"):
+            cluster.redirect(text)
+
+
+@pytest.mark.long
+def test_each_source_returns_to_the_first_cluster_whichever_a_test_takes(cluster, new_node, tmp_path):
+    nodes = [new_node(), raftkv.Node(tmp_path / "other", client=None)]
+    cluster.redirect(*nodes)
+    for count, node in enumerate(nodes, 1):
+        with Cluster(1) as second:
+            second.redirect(node)
+        with node:
+            assert node.client.incr("count") == count
+
+
+@pytest.mark.long
+def test_a_directory_stays_refused_after_a_fixture_has_returned_it(cluster, raftkv_single_node, new_node, tmp_path):
+    for each in (cluster, raftkv_single_node):
+        each.redirect(tmp_path / "data")
+    for each in (raftkv_single_node, cluster):
+        each.close()
+    with pytest.raises(raftkv.InvalidRequest, match="redirect"):
+        new_node().start()
+
+
+@pytest.mark.long
+def test_a_node_outlives_the_first_node_of_the_test_cluster(new_node):
+    node = new_node()
+    with Cluster(3) as cluster:
+        cluster.redirect(node)
+        with node:
+            items = raftkv.ReplicatedDict(node, "items").within(DEADLINE_SECONDS)
+            items["before"] = 1
+            cluster.kill(cluster.nodes[0])
+            items["after"] = 2
+            assert items == {"before": 1, "after": 2}
 
 
 @pytest.mark.long

@@ -8,6 +8,12 @@ from django.utils import timezone
 from mysite.worker import export, tasks
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _written_before_the_first_test():
+    export.enqueue()
+    cache.set("lasting", 1)
+
+
 def test_a_task_runs_outside_the_tests_time_zone(cluster):
     with timezone.override("Asia/Tokyo"):
         result = export.enqueue()
