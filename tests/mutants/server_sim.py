@@ -13,12 +13,13 @@ from raftkv.codec import meeting
 from raftkv.membership.join import JoinProtocol
 from raftkv.raft.node import Raft
 from raftkv.raft.restored import Restored
-from raftkv.recovery import old_copy
+from raftkv.recovery import force_new_cluster, old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.router import connection
 from raftkv.router.consistency import Freshness, Level
-from raftkv.server import peer_link, peer_transport, topology
+from raftkv.server import peer_link, peer_transport, server, topology
 from raftkv.server.startup import data_directory, founding, restore_guard
+from raftkv.storage import start_record
 from tests.automation import rules
 from tests.mutants.mutant import Finding, Simulations
 from tests.mutants.registry import plant
@@ -186,7 +187,7 @@ def a_wiped_node_outlasts_its_removal(patch):
     patch.setattr(JoinProtocol, "_decide", forgetful)
 
 
-@plant_in_servers("old-copy-mark", "copy-restarts-before-it-has-caught-up", pattern="without committed")
+@plant_in_servers("old-copy-mark", "copy-restarts-before-it-has-caught-up", finds=rules.MARKS_COPY)
 def a_restart_clears_the_mark_of_an_old_copy(patch):
     """A copy that is restarted before it has caught up votes like any other node."""
     load_history = old_copy.load_history
@@ -249,3 +250,109 @@ def empty_initial_members_ignore_a_later_members_data(patch):
 def a_snapshot_ignores_its_peers_memory(patch):
     """A snapshot that was started without `restored` votes, although a peer remembers a later start of it."""
     patch.setattr(OldCopyGuard, "_compare", lambda guard, node, memory: None)
+
+
+@plant_in_servers("founder-is-dialed", "founder-stays-down", finds=rules.LISTENS)
+def a_stopped_voter_is_expected_to_dial_first(patch):
+    """The pause between dials grows for any peer without an incoming connection, but an empty founder dials nobody."""
+    longest_pause_s = peer_link.Link._longest_pause_s
+
+    def growing(link, dial_s):
+        return peer_link.SILENCE_SECONDS if link.incoming is None else longest_pause_s(link, dial_s)
+
+    patch.setattr(peer_link.Link, "_longest_pause_s", growing)
+
+
+@plant_in_servers("no-second-cluster", "founder-with-existing-returns-empty", pattern="say that the cluster exists")
+def a_sole_founder_ignores_existing(patch):
+    """An empty node whose `cluster` names only itself founds a cluster, although its settings say that one exists."""
+    find_member_with_data = data_directory.find_member_with_data
+
+    async def only_with_others(settings, *arguments):
+        return await find_member_with_data(settings, *arguments) if len(settings.cluster) > 1 else None
+
+    patch.setattr(data_directory, "find_member_with_data", only_with_others)
+
+
+@plant_in_servers("old-copy-sole-voter", "snapshot-of-a-founder-meets-a-later-voter", pattern="has listened for only")
+def a_founders_snapshot_does_not_listen(patch):
+    """A founder listens only if its files show that they are a copy, and not for the setting `restored`."""
+
+    def by_files(guard):
+        history, evidence = founding.load_history(guard._disk)
+        return evidence is not None or history.mark is not None
+
+    patch.setattr(founding.FounderGuard, "_may_be_old_copy", by_files)
+
+
+@plant_in_servers("old-copy-sole-voter", "copy-of-a-served-backup-meets-a-later-voter", pattern="has listened for only")
+def a_copy_of_a_served_backup_does_not_listen(patch):
+    """A restored node that has served before starts at once, even if its directory is an old copy."""
+    consult_peers = server.Server._consult_peers
+
+    async def hurried(node, directory, io):
+        raft = io.node.replica.raft
+        if raft.last_index == raft.log.begin.index:
+            return await consult_peers(node, directory, io)
+        await io.topology.restore.consult([], 0, node._stop)
+        return True
+
+    patch.setattr(server.Server, "_consult_peers", hurried)
+
+
+@plant_in_servers("no-second-cluster", "later-member-leaves-empty-initial-members", pattern="which has the data")
+def empty_initial_members_forget_a_member_that_has_stopped(patch):
+    """They wait only while a node with data is connected, although it may return."""
+    peer_lost = JoinProtocol.peer_lost
+
+    def like_a_reader(protocol, node, now_ms):
+        peer_lost(protocol, node, now_ms)
+        if holder := protocol.holders.get(node):
+            holder.reader = True
+
+    patch.setattr(JoinProtocol, "peer_lost", like_a_reader)
+
+
+@plant_in_servers("old-copy-vote", "copy-meets-an-empty-voter", pattern="could not answer")
+def an_empty_node_answers_a_copy_for_its_predecessor(patch):
+    """An old copy takes the answer of a voter that has lost its data for that of the voter."""
+    observe = Restored.observe
+
+    def by_name(restored, message):
+        member = restored._raft.view.member(message.sender)
+        observe(restored, replace(message, incarnation=member.incarnation) if member else message)
+
+    patch.setattr(Restored, "observe", by_name)
+
+
+@plant_in_servers("old-copy-mark", "copy-of-a-stopped-node-is-put-back", finds=rules.MARKS_COPY)
+def a_copy_of_a_stopped_node_is_trusted(patch):
+    """After a graceful shutdown, a stamp with another inode is taken for one whose owner has changed."""
+    was_copied = start_record.was_copied
+
+    def only_after_a_crash(disk, history):
+        return was_copied(disk, history) and not (history.stopped and history.fingerprint.inode)
+
+    patch.setattr(start_record, "was_copied", only_after_a_crash)
+
+
+@plant_in_servers("old-copy-mark", "waiting-copy-is-stopped-gracefully", finds=rules.MARKS_COPY)
+def a_graceful_shutdown_clears_the_mark_of_an_old_copy(patch):
+    """A copy that is stopped before it has caught up votes like any other node at its next start."""
+    store_history = old_copy.store_history
+
+    def unmarked(disk, history):
+        store_history(disk, replace(history, mark=None) if history.stopped else history)
+
+    patch.setattr(old_copy, "store_history", unmarked)
+
+
+@plant_in_servers("no-second-cluster", "restored-cluster-is-recovered-beside-its-leader", finds=rules.RIVAL_STOPS)
+def a_recovered_epoch_spares_the_former_leader(patch):
+    """Like a restore, `recover` makes an epoch that does not stop the former one while that has a leader."""
+    replace_identity = force_new_cluster.replace_identity
+
+    def sparing(disk, identity):
+        return replace_identity(disk, replace(identity, spares_leader=True))
+
+    patch.setattr(force_new_cluster, "replace_identity", sparing)

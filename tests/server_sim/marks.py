@@ -36,8 +36,8 @@ class Marks:
             if host.node.is_marked:
                 if SCHEDULER.now_s > host.process.marked_s + WRITE_S:
                     directory.blind_excuse = ""
-            elif not directory.blind_excuse and directory.last < directory.owed:
-                return f"{host.name} was put back from a copy and has not caught up, but is not marked"
+            elif fault := missing_mark(host):
+                return fault
             elif directory.source and (proof := _proof(host, members)):
                 return f"{host.name} was put back from a snapshot and is not marked, although {proof}"
         return None
@@ -55,6 +55,14 @@ class Marks:
                         peer.process.unsaved.setdefault((copy, kind), now_s + SAVE_S * (kind == LONGER_LOG))
         for peer in members:
             _save_and_forget(peer)
+
+
+def missing_mark(host):
+    """Return a fault if `host` is not marked, although it needs no peer to know that it is an old copy."""
+    directory, node = host.directory, host.node
+    if not (node.is_marked or directory.blind_excuse) and node.persisted < directory.owed:
+        return f"{host.name} was put back from a copy and has not caught up, but is not marked"
+    return None
 
 
 def _evidence(owner, copy):

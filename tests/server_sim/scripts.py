@@ -3,6 +3,9 @@
 A seed draws two to four kinds of moves and repeats them, so that rare pairs of steps become common (swarm testing). It also
 draws its ways to stop a node and to put back a copy, and its faults of the network. Even seeds take only the steps that
 the manual recommends.
+
+Some seeds go on with a sequel, which combines faults that the moves seldom do. It is drawn last, so a change to the sequels
+leaves the steps before them as they are.
 """
 
 from random import Random
@@ -14,6 +17,19 @@ KINDS_PER_SEED = (2, 2, 3, 3, 4)
 
 def draw_script(seed):
     return (_Reckless if seed % 2 else _Recommended)(Random(seed)).draw()
+
+
+def _spared_and_stopped(hosts, steps):
+    """Return those of `hosts` whose directories `steps` leave alone, and those that they leave stopped."""
+    harmed, stopped = set(), set()
+    for action, *words in map(str.split, steps):
+        if action in ("wipe", "revert"):
+            harmed.update(words)
+        if action in ("close", "kill", "vanish", "wipe"):
+            stopped.update(words)
+        elif action in ("start", "revert"):
+            stopped.difference_update(words)
+    return [host for host in hosts if host not in harmed], [host for host in hosts if host in stopped]
 
 
 class _Simulated(Script):
@@ -45,7 +61,15 @@ class _Simulated(Script):
         return self._rng.choices(list(weights), list(weights.values()), k=self._rng.choice(KINDS_PER_SEED))
 
     def draw(self):
-        return f"network {self._network}; {super().draw()}"
+        steps = [f"network {self._network}", super().draw()]
+        sequels = self._sequels()
+        if sequel := self._rng.choices([*sequels, None], [*sequels.values(), 1 - sum(sequels.values())])[0]:
+            steps += [*sequel(), "settle", "repair"]
+        return "; ".join(steps)
+
+    def _sequels(self):
+        """Return the probability of each sequel."""
+        return {self._second_fault: 0.3, self._copy_in_any_state: 0.15}
 
     def _clients_and_supervisor(self):
         yield f"load {self._rng.choice(('idle', 'quiet', 'quiet', 'busy'))}"
@@ -146,6 +170,28 @@ class _Simulated(Script):
     def _rollback(self):
         return [*self._care(), self._backup(), f"rollback {self._one()} {self._backups[-1]}"]
 
+    def _second_fault(self):
+        """While nodes lack their data, those that could help them fail too.
+
+        If some are down, they return without their volumes. Otherwise all that still have their data stop for a while.
+        """
+        weights, moves = self._moves(), (self._bare_majority, self._lose_founders, self._lose_data, self._revert)
+        steps = list(self._rng.choices(moves, [weights[move] for move in moves])[0]())
+        spared, stopped = _spared_and_stopped(self._used, steps)
+        yield from [*steps, "pause 1"]
+        if stopped:
+            yield from [f"unmount {' '.join(stopped)}", *self._starts(stopped)]
+        elif spared:
+            yield from self._stop(spared)
+        yield f"pause {self._rng.uniform(2, 6):.2f}"
+
+    def _copy_in_any_state(self):
+        """A node is copied after each way to end it, whichever the seed has used so far. Each copy is put back."""
+        rng, host, ends = self._rng, self._one(), ("close", "kill")
+        for end in rng.sample(ends, len(ends)):
+            yield from [f"{end} {host}", self._copy(host), f"start {host}", "settle", "write"]
+            yield from [f"revert {host} {self._copies[-1][1]} {rng.choice(('files', 'files', 'snapshot'))}", "repair"]
+
     # The network.
 
     def _bridge(self):
@@ -191,6 +237,9 @@ class _Reckless(_Simulated):
             self._restore_twice: 2,
             self._restore_elsewhere: 2,
         }
+
+    def _sequels(self):
+        return {self._second_fault: 0.4, self._start_over: 0.3, self._copy_in_any_state: 0.1}
 
     def _faults(self):
         return [*super()._faults(), self._advertise]
@@ -282,6 +331,24 @@ class _Reckless(_Simulated):
         yield from [*rng.choice(ways), "settle", *self._maybe(0.3, *self._stop([host]), f"start {host}")]
         yield from ["heal", *self._starts(self._used), "settle"]
         yield from self._maybe(0.5, *self._maybe(0.3, *self._stop(self._used)), f"start {host}", "settle")
+
+    def _start_over(self):
+        """The cluster begins again from one node, which serves alone and is copied. It grows, and then fails once more.
+
+        A restore and `recover` leave other files than a founding, so other code guards such a cluster.
+        """
+        rng, others = self._rng, self._used[1:]
+        yield self._backup()
+        restore = [f"wipe {' '.join(self._used)}", "render n1", f"restore n1 {self._backups[-1]}"]
+        recover = [*(f"wipe {host}" for host in others), "recover n1"]
+        yield from rng.choice((restore, restore, restore, recover, [*restore, "recover n1"]))
+        yield from ["start n1", "settle", "write", self._copy("n1")]
+        yield from [f"join {' '.join(others)}", *self._starts(others)] if others else []
+        while len(self._used) < 3:
+            yield from self._grow("join")
+        yield from ["settle", "repair"]
+        failures = self._put_back(*self._copies[-1]), [f"recover {self._one()}"], rng.choice(self._choose_moves())()
+        yield from rng.choice(failures)
 
     def _advertise(self):
         host = self._one()

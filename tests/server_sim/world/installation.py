@@ -53,7 +53,7 @@ def install():
     _replace(resolver.RESOLVER, _ResolverOfProcess(resolver.Resolver))
     _replace(data_directory.WAL_SETTINGS, data_directory.WalSettings(segment_bytes=disks.SEGMENT_BYTES))
     settings.get_type_hints = functools.cache(typing.get_type_hints)  # a fiftieth of a run otherwise
-    OsDisk.fingerprint = lambda disk, path: Fingerprint(disks.change_time(disk.root / path), None)
+    OsDisk.fingerprint = lambda disk, path: Fingerprint(*disks.change_time_and_inode(disk.root / path))
 
 
 def _replace(old, new):
