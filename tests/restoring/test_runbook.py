@@ -44,7 +44,8 @@ def bad_release(backups, tmp_path, monkeypatch):
             node.client.incr("orders")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("BACKUPS", str(backups))
-    monkeypatch.setenv("GOOD", re.search(r"restorable .* to (.*) \(", run("list", backups))[1])
+    # If the first upload already has the last write, the period is one moment and has no "to".
+    monkeypatch.setenv("GOOD", re.search(r"restorable +(?:.* to )?(.*) \(", run("list", backups))[1])
 
 
 def test_one_dict_goes_back_into_a_running_program(backups, monkeypatch):
