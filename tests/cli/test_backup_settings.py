@@ -63,6 +63,8 @@ def test_a_voter_that_cannot_be_asked_is_named_in_a_note():
     [gap] = _gaps([surveyed])
     assert "n3" in gap
     assert _gaps([replace(surveyed, unanswered={"n3": "it is down"})]) == []
+    surveyed.status.nodes[2] = NodeStatus("n3", "unreachable", membership="voter")
+    assert _gaps([surveyed]) == []
 
 
 def test_the_advice_on_a_fork_names_both_causes():

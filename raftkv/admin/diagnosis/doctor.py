@@ -73,7 +73,10 @@ def _gaps(surveys: Collection[Survey]) -> list[str]:
 
 
 def _unasked_voters(survey: Survey) -> list[str]:
-    return [name for name in survey.status.voters if name not in survey.reports and name not in survey.unanswered]
+    """Return the voters that run without a client port. One that is down has a finding of its own."""
+    asked = survey.reports.keys() | survey.unanswered.keys()
+    running = {node.name for node in survey.status.nodes if node.role != "unreachable"}
+    return [name for name in survey.status.voters if name in running - asked]
 
 
 def _lack_backups(surveys: Collection[Survey]) -> bool:
