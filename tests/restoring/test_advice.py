@@ -1,5 +1,6 @@
 """The steps that the commands advise are safe, and lead out."""
 
+import json
 import os
 import re
 import subprocess
@@ -10,7 +11,7 @@ from raftkv.errors import BackupError
 from tests.backup.restored_nodes import address, run
 from tests.compat.nodes import call, free_address, wait_until
 from tests.continuous.nodes import logging_node, wait_for_backup
-from tests.restoring.commands import exported, files_in, fork, program, shell_environment
+from tests.restoring.commands import exported, files_in, fork, invoke, program, shell_environment
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
@@ -108,3 +109,18 @@ def test_the_restore_of_a_continuous_backup_warns_of_a_location_that_has_changed
     place = "--name", "n1", "--peer", free_address(), "--data-dir"
     assert "backup_to has changed" in run("restore", backups, *place, tmp_path / "a")
     assert "backup_to has changed" not in run("restore", backups, *place, tmp_path / "b", "--new-cluster")
+
+
+def test_recover_advises_a_comparison_by_term_and_verify_gives_the_newest(tmp_path, backups):
+    """Indexes alone would prefer the uncommitted entries of a leader that was cut off to later, acknowledged ones."""
+    terms = []
+    for _ in range(2):  # the second start begins a term that the full backup lacks
+        with logging_node(tmp_path / "data", backups) as node:
+            node.client.incr("orders")
+            wait_for_backup(node)
+        _, term = json.loads(invoke("recover", "--data-dir", tmp_path / "data", "--json").stdout)["last"]
+        terms.append(json.loads(invoke("backup", "verify", backups, "--json").stdout)["source"]["term"])
+        assert terms[-1] == term
+    assert terms[0] < terms[1]
+    shown = invoke("recover", "--data-dir", tmp_path / "data", "--show").stdout
+    assert "`raftkv backup verify --json` gives the term" in shown
