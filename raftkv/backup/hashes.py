@@ -22,8 +22,7 @@ from raftkv.backup.redaction import redacted_after_login
 from raftkv.text.files import expand_path, plain_secret
 
 _HASH_BYTES: Final = 2
-_ALIASES: Final = {"s3a": "s3", "gcs": "gs", "ssh": "sftp", "az": "abfs", "abfss": "abfs"}
-_LOCAL: Final = re.compile(r"\A(?:file|local)://")
+_ALIASES: Final = {"s3a": "s3", "gcs": "gs", "ssh": "sftp", "local": "file", "az": "abfs", "abfss": "abfs"}
 _WRAPPERS: Final = re.compile(r"\A(?:[\w+.-]+::)+")
 """The links without a path at the start of a chain, as in ``simplecache::s3://bucket``."""
 
@@ -35,10 +34,9 @@ def normal_forms(where: str) -> set[str]:
     the destination, which may hang, so call this only at a start, when `check_location` has just done the same.
     """
     with suppress(OSError):  # the working directory has been deleted
-        place = _LOCAL.sub("", _WRAPPERS.sub("", where) if "://" in where else where)
-        if "://" in place:
-            return {_normal_url(place)}
-        path = expand_path(place)
+        if "://" in where:
+            return {_normal_url(_WRAPPERS.sub("", where))}
+        path = expand_path(where)
         return {_normal_path(path), os.path.realpath(path)}
     return set()
 
@@ -50,6 +48,8 @@ def _normal_path(path: os.PathLike[str]) -> str:
 def _normal_url(url: str) -> str:
     protocol, _, rest = url.partition("://")
     protocol = _ALIASES.get(protocol, protocol)
+    if protocol == "file":
+        return _normal_path(expand_path(rest))
     host, _, path = redacted_after_login(url).partition("://")[2].partition("/")
     if protocol == "sftp":
         host, path = host.lower().removesuffix(":22"), posixpath.normpath(unquote(path).lstrip("/"))

@@ -1,5 +1,7 @@
 """The hashes of a location are equal for its spellings, and do not reveal it."""
 
+from unittest import mock
+
 import pytest
 
 from raftkv.backup.hashes import location_hashes, normal_forms
@@ -52,8 +54,15 @@ def test_a_path_is_resolved_as_the_node_resolves_it(tmp_path, monkeypatch):
     (tmp_path / "link").symlink_to("backups")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
-    others = "backups", "~/backups", "link", f"file://{tmp_path}/link"
-    assert all(hashes(str(tmp_path / "backups")) & hashes(other) for other in others)
+    assert all(hashes(str(tmp_path / "backups")) & hashes(other) for other in ("backups", "~/backups", "link"))
+
+
+@pytest.mark.parametrize("protocol", ["file://", "local://", "simplecache::file://"])
+def test_a_url_is_not_looked_up(protocol):
+    """A mount that hangs would keep the node from starting."""
+    with mock.patch("os.lstat") as lstat, mock.patch("os.stat") as stat:
+        found = hashes(f"{protocol}/mnt/backups")
+    assert (lstat.called, stat.called, found) == (False, False, hashes("file:///mnt/backups/"))
 
 
 def test_a_path_that_is_a_link_on_one_machine_only_is_no_difference(tmp_path):
