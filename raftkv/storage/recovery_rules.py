@@ -42,8 +42,8 @@ RECOVERY_ADVICE = (
 
 SOLE_NODE_ADVICE = (
     "To recover: do not delete or edit individual files. This directory has never known another member, so an empty "
-    "node would start without the data. Move the directory away, and restore a backup with `raftkv backup restore`, "
-    "or put back a whole copy that was taken while the node was stopped"
+    "node would start without the data. Move the directory away, and restore a backup with `raftkv backup restore`. "
+    "Without a backup, put back a whole copy that was taken while the node was stopped: it lacks all later writes"
 )
 """Replaces `RECOVERY_ADVICE` at the start of a node that has always been alone."""
 
