@@ -28,7 +28,7 @@ class Ledger:
         self.dropped = set()
         """The incarnations that a committed change has ever removed or replaced."""
         self.banned = {}
-        """The names of the incarnations that `raftkv member remove` has removed, and that have not been added since."""
+        """The names of the incarnations that `raftkv member remove` has removed, and that no command has admitted since."""
         self.unnoticed = set()
         """Those among them that waited to replace a member, of which a new leader may not have heard yet."""
         self.admitted = []
