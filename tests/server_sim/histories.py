@@ -80,6 +80,7 @@ def recover_newest(fleet):
         survivor.settings = {"cluster": {survivor.name: survivor.peer}}
         fleet.start(survivor)
         fleet.adopt(survivor)
+        survivor.settings = fleet.sole_settings(survivor)
     _start_empty(fleet, members, survivor)
 
 
@@ -105,7 +106,7 @@ def recover(fleet, survivor):
     assert commands.run(fleet, *words, timeout_s=DEADLINE_S) == 0
     directory.has_grown = ledger.has_grown = True  # it does not count as a founder
     directory.identity, directory.was_member = None, False
-    survivor.settings = survivor.settings or {"cluster": {survivor.name: survivor.peer}}
+    survivor.settings = survivor.settings or fleet.sole_settings(survivor)
     fleet.start(survivor)
     fleet.adopt(survivor)
 
