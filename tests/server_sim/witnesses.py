@@ -44,6 +44,12 @@ class Witnesses:
     def __iter__(self):
         return iter(self._found.values())
 
+    def able_to_dial(self):
+        """Leave out those whose connection to a former address of the node has not timed out yet."""
+        host, now_s = self._process.host, SCHEDULER.now_s
+        since = ((one, process.peers.get(host.name, now_s + 1)) for process, one in self._found.items())
+        return [one for one, since_s in since if host.address_at(since_s) == host.address]
+
     def update(self):
         if self._found and SCHEDULER.now_s <= self._process.started_s + WATCH_S:
             found = ((process, self._look_at(process, before)) for process, before in self._found.items())
