@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -111,16 +112,30 @@ def test_the_restore_of_a_continuous_backup_warns_of_a_location_that_has_changed
     assert "backup_to has changed" not in run("restore", backups, *place, tmp_path / "b", "--new-cluster")
 
 
-def test_recover_advises_a_comparison_by_term_and_verify_gives_the_newest(tmp_path, backups):
-    """Indexes alone would prefer the uncommitted entries of a leader that was cut off to later, acknowledged ones."""
-    terms = []
-    for _ in range(2):  # the second start begins a term that the full backup lacks
-        with logging_node(tmp_path / "data", backups) as node:
+def _position_of_backup(backups):
+    source = json.loads(invoke("backup", "verify", backups, "--json").stdout)["source"]
+    return source["epoch"], source["term"], source["index"]
+
+
+def _position_of_survivor(directory):
+    shown = invoke("recover", "--data-dir", directory, "--show").stdout
+    assert re.search(r"highest epoch,\s+then the highest term, and then the highest index", shown)
+    index, term, epoch = map(int, re.search(r"entry is (\d+) of term (\d+) in epoch (\d+)", shown).groups())
+    return epoch, term, index
+
+
+def test_recover_and_verify_give_positions_that_can_be_compared(tmp_path, backups):
+    """Indexes alone would prefer the uncommitted entries of a leader that was cut off, and terms a history that has ended."""
+    data, earlier, positions = tmp_path / "data", tmp_path / "earlier", []
+    for start in range(3):  # each start begins a term that the full backup lacks
+        with logging_node(data, backups) as node:
             node.client.incr("orders")
             wait_for_backup(node)
-        _, term = json.loads(invoke("recover", "--data-dir", tmp_path / "data", "--json").stdout)["last"]
-        terms.append(json.loads(invoke("backup", "verify", backups, "--json").stdout)["source"]["term"])
-        assert terms[-1] == term
-    assert terms[0] < terms[1]
-    shown = invoke("recover", "--data-dir", tmp_path / "data", "--show").stdout
-    assert "`raftkv backup verify --json` gives the term" in shown
+        positions.append(_position_of_backup(backups))
+        assert positions[-1][:2] == _position_of_survivor(data)[:2]
+        if not start:
+            shutil.copytree(data, earlier)
+    assert positions[0][1] < positions[1][1] < positions[2][1]
+    invoke("recover", "--data-dir", earlier, "--cluster-name", "raftkv")
+    recovered = _position_of_survivor(earlier)
+    assert (recovered[1] < positions[-1][1], recovered > positions[-1]) == (True, True)

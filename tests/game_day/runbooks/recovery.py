@@ -35,8 +35,8 @@ def recover(day, page, n1):
     page.step("Stop every node").run_on(day.machines)
     survivor = page.step("look at the newest entry").run(n1)
     backup = page.step("restore the backup instead").run()
-    backed_up = _number(r'"term": (\d+)', backup), _number(r'"index": (\d+)', backup)
-    if backed_up > (_number(r"of term (\d+)", survivor), _number(r"newest entry is (\d+)", survivor)):
+    backed_up = [_number(rf'"{field}": (\d+)', backup) for field in ("epoch", "term", "index")]
+    if backed_up > [_number(rf"{words} (\d+)", survivor) for words in ("in epoch", "of term", "newest entry is")]:
         page.leave()
         restore(day, day.location)
         return
