@@ -89,9 +89,9 @@ def test_root_adds_no_backup_that_the_program_could_not_read(backups):
 
 def test_only_a_restore_that_would_fork_the_backup_asks_for_a_new_location(tmp_path, backups):
     with logging_node(tmp_path / "data", backups) as node:
+        scheduled = wait_until("a full backup", lambda: next(backups.glob("*/manifest.json"), None)).parent
         wait_for_backup(node)
         run("create", tmp_path / "manual", "--server", address(node))
-    [scheduled] = (path for path in backups.iterdir() if (path / "manifest.json").exists())
 
     def asks(source, directory, *options):
         place = "--data-dir", tmp_path / directory, "--name", "n1", "--peer", free_address()
