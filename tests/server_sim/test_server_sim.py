@@ -67,7 +67,7 @@ def test_a_scenario_keeps_the_rules(scenario):
 
 
 class KnownFault(Exception):
-    """The product has shown a fault that the manual lists."""
+    """The product or the simulation has shown a fault that the manual lists."""
 
 
 @pytest.mark.long
@@ -76,6 +76,23 @@ class KnownFault(Exception):
 def test_the_script_of_a_known_fault_keeps_the_rules(name):
     done = simulate("--script", name, "--strict", "--seeds", 10, "--jobs", 1, "--until", ".")
     if re.search(rf"^seed \d+: known-fault: .*\({name}\)", done.stdout):
+        raise KnownFault(done.stdout)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.xfail(raises=KnownFault, reason="see False alarms in docs/internals/simulation.md")
+def test_the_operator_mounts_no_volume_over_the_last_copy_of_a_write():
+    script = (
+        "network lan; install n1; install n2; install n3; recommended; found n1 n2 n3; unmount n2; start n2; settle; "
+        "write; pause 0.2; kill n1 n2 n3; wipe n1 n3"
+    )
+    by_the_manual, done = (
+        simulate("--script", f"{script}; recover; repair"),
+        simulate("--script", f"{script}; repair", "--until", "."),
+    )
+    assert by_the_manual.returncode == 0, by_the_manual.stdout + by_the_manual.stderr
+    if "(survivor-lacks-writes), although every step was a recommended one" in done.stdout:
         raise KnownFault(done.stdout)
     assert done.returncode == 0, done.stdout + done.stderr
 
