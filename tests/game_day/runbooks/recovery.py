@@ -22,7 +22,8 @@ def replace_node(day, page, n3):
     page.step("start the node").run(n3)
     list_members = page.step("Wait until the cluster shows n3 as not_admitted")
     until(f"{n3.name} to ask for admission", lambda: day.role_of(n3) == "not_admitted")
-    list_members.run()
+    # A follower may know of the node before the leader does, so wait for the list that the operator reads.
+    until(f"the list to show {n3.name}", lambda: re.search(rf"^{n3.name} .* not_admitted ", list_members.run(), re.M))
     page.step("Then admit the node").run()
     page.step("Check the cluster")
     check_the_cluster(day)
