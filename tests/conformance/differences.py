@@ -193,6 +193,8 @@ def is_nondeterministic(request: Request) -> bool:
             return b"by" in after
         case "bitfield":  # Redis overflows in C here, and saturates to the maximum
             return b"sat" in words and b"-9223372036854775808" in words
+        case "lpos":  # Redis 7.0 overflows in C and returns a match, and newer servers refuse this rank
+            return after.get(b"rank") == b"-9223372036854775808"
         case "set":  # DBSIZE counts an already expired key until Redis notices it
             return b"1" in (after.get(b"exat"), after.get(b"pxat"))
     return False

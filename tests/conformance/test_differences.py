@@ -80,8 +80,9 @@ def test_commands_with_unpredictable_redis_replies_are_not_sent() -> None:
         "hscan k -7",
         "scan 5",
     )
-    chance = (*timed, "bitfield k OVERFLOW SAT set i8 0 -9223372036854775808")
+    chance = (*timed, "bitfield k OVERFLOW SAT set i8 0 -9223372036854775808", "lpos k v RANK -9223372036854775808")
     certain = (
+        "lpos k v rank -9223372036854775807",
         "xadd k 5-* f v",
         "xtrim k maxlen 5",
         "sort k",
@@ -90,9 +91,9 @@ def test_commands_with_unpredictable_redis_replies_are_not_sent() -> None:
         "get *",
         "hscan k 0",
     )
-    assert [is_nondeterministic(request.encode().split()) for request in (*chance, *certain)] == [True] * 8 + [
+    assert [is_nondeterministic(request.encode().split()) for request in (*chance, *certain)] == [True] * 9 + [
         False
-    ] * 7
+    ] * 8
 
 
 def test_redis_is_made_to_have_drawn_the_same() -> None:
