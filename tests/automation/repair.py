@@ -201,9 +201,13 @@ class _Repair:
         return True
 
     def _trust_copy(self, host, found):
-        """Follow the manual if a copy keeps waiting for a voter that is lost for good, or is no member any more."""
+        """Follow the manual if a copy keeps waiting for a voter that is lost for good, or is no member any more.
+
+        A voter that was replaced after the copy is lost for good too: the copy waits for its former data directory.
+        """
+        replaced = {node.name for node in host.status.nodes if node.role == "not_admitted"} if host.status else set()
         awaited = [self._fleet.named(name) for name in found[1].split(", ")]
-        if not host.copy.is_old or all(one and one.copy.admitted for one in awaited):
+        if not host.copy.is_old or all(one and one.copy.admitted and one.name not in replaced for one in awaited):
             return False
         host.stop()
         host.start(trust_copy=found[2])

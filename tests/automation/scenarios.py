@@ -25,4 +25,7 @@ SCENARIOS = {
     "reader-visits": f"{_SYNCOBJS}; read",
     "copy-waits-for-a-former-voter": f"{_THREE}; found n1 n2 n3; copy n1 early; member remove n3; wipe n3; write; "
     "revert n1 early; settle; repair",
+    "copy-waits-for-a-replaced-voter": "install n1; install n2; install n3 embedded ephemeral; found n1 n2; join n3; "
+    "start n3; until voter n3; write; copy n1 early; kill n3; start n3; repair; member demote n3; write; revert n1 early; "
+    "settle; repair",
 }
