@@ -79,5 +79,7 @@ def swap_machine(day, page):
     page.step("If Redis clients use n1")
     page.step("Give n1's vote to n4").run()
     page.step("Remove the setting").run()
+    # A removed node stops by itself. A SIGTERM in its last milliseconds would replace its exit code.
+    until(f"{n1.name} to stop", lambda: not n1.is_running)
     page.step("Take steps 3 and 5 to 7 of Remove a node")
     remove_node(day, n1, n4, is_member=False)
