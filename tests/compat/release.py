@@ -22,6 +22,7 @@ COMMITS = {
     "0.10.0": "f02efab4",
     "0.11.0": "0ae968dc",
     "0.12.0": "cd7d2b69",
+    "1.0.0": "3cd3889f",
 }
 MACHINE_VERSIONS = {
     "0.1.0": 1,
@@ -37,6 +38,7 @@ MACHINE_VERSIONS = {
     "0.10.0": 8,
     "0.11.0": 8,
     "0.12.0": 8,
+    "1.0.0": 8,
 }
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent

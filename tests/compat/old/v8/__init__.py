@@ -1,1 +1,1 @@
-"""The recorders of releases 0.9.0 to 0.12.0. Their imports name those releases' modules."""
+"""The recorders of releases 0.9.0 to 1.0.0. Their imports name those releases' modules."""
