@@ -103,7 +103,7 @@ spec:
             topologyKey: kubernetes.io/hostname
       containers:
         - name: raftkv
-          image: "raftkv:1.0.0"
+          image: "raftkv:2.0.0"
           envFrom:
             # Create this once the cluster has formed, with RAFTKV_INITIAL_CLUSTER_STATE=existing.
             - configMapRef: {name: "raftkv", optional: true}
