@@ -44,7 +44,7 @@ class Signature:
             self.takes_job = bool(parameters) and _is_job(parameters[0], hints)
             self._signature = inspect.Signature(parameters[self.takes_job :])
             self._codecs = {each.name: ValueCodec(_type_of(each, hints), name) for each in parameters[self.takes_job :]}
-            self._result = ValueCodec(hints.get("return", Any), name)
+            self._result = ValueCodec(hints.get("return", Any), name, is_result=True)
         except (NameError, TypeError, InvalidSettings) as error:
             raise InvalidSettings(f"the annotations of the task {name} cannot be used: {error}") from error
 

@@ -14,6 +14,7 @@ from raftkv.objects.values import time_zones
 from raftkv.objects.values.json_values import JsonValues
 from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
 from raftkv.objects.values.refusals import locate, unsupported_note
+from raftkv.objects.values.untyped_parts import UntypedParts
 from raftkv.objects.values.value_parts import plain_scalar, types_in, with_defaults
 from raftkv.tasks import datetimes
 
@@ -23,17 +24,19 @@ _encoder: Final = msgspec.msgpack.Encoder(enc_hook=plain_scalar)
 class ValueCodec:
     """The values of type `kind` of the task `name`.
 
-    Pydantic models are checked as a dict's are, and stored as maps of their fields.
+    Pydantic models are checked as a dict's are, and stored as maps of their fields. A result may change its type where
+    it has no annotation, because refusing it would fail a task that has already run.
 
     Raises:
         TypeError, InvalidSettings: The type is not supported.
     """
 
-    def __init__(self, kind: Any, name: object = None) -> None:
+    def __init__(self, kind: Any, name: object = None, *, is_result: bool = False) -> None:
         self._name = name
         self._models: JsonValues[Any] | None = JsonValues(kind, name) if mentions_model(kind) else None
         self._model_codec = None if self._models is None else ModelCodec(kind)
         self._decoder = msgspec.msgpack.Decoder(kind if self._models is None else Any)
+        self._untyped = None if is_result or self._models is not None else UntypedParts(kind)
         self.has_records = self._models is not None or any(hasattr(each, "fields") for each in types_in(kind))
         """Whether the type contains a class with fields."""
 
@@ -48,6 +51,8 @@ class ValueCodec:
         if datetimes.has_timestamp(data):
             time_zones.warn_once(self._name, value, time_zones.has_rules)
         self._decoder.decode(data)
+        if self._untyped is not None:
+            self._untyped.check(value)
         return datetimes.with_offsets(value, data, self._decoder)
 
     def unsupported_note(self) -> str:
