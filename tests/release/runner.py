@@ -13,9 +13,8 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import chain
 
 import click
 
@@ -24,14 +23,17 @@ from tests.release.results import Attempts, Result, has_passed, slowest, verdict
 TIMEOUT_S = 1800
 BACKGROUND_TIMEOUT_S = 4 * 3600
 """A background job may have to wait for all the others. `TIMEOUT_S` limits its CPU time instead."""
+WORKERS = 3
+"""Ordinary jobs at a time. They often wait for nodes, so two would leave two cores partly idle."""
 _PYTEST_SUMMARY = re.compile(r"^=* ?(\d+ \w+.*) in [\d.]+s\b", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Job:
-    """A shell command. It may leave files in `$RESULTS`. If it is `alone`, no other job runs meanwhile.
+    """A shell command. It may leave files in `$RESULTS`. If it is `alone`, it runs last, and no other job runs meanwhile.
 
     A `background` job must not depend on the real clock. It gets only the CPU time that the other jobs leave idle.
+    Beside a `large` job, only those run. Large jobs mostly wait, so they come first, while there is most to fill the gaps.
 
     `inputs` are the files and directories that decide its result; without them, the whole commit does. Jobs with the same
     inputs have the same `$RESULTS`.
@@ -41,6 +43,7 @@ class Job:
     command: str
     alone: bool = False
     background: bool = False
+    large: bool = False
     inputs: tuple[str, ...] = ()
 
 
@@ -63,10 +66,14 @@ class ReleaseCheck:
         new = [job for job in jobs if not results[job]]
         failed = [job for job in jobs if results[job] and results[job].failure]
         for waiting in (new, failed):
-            shared = [job for job in waiting if not job.alone]
-            queues = [job for job in shared if not job.background], [job for job in shared if job.background]
-            self._run_queues(queues, has_time, workers=2)
-            self._run_queues([[job for job in waiting if job.alone]], has_time, workers=1)
+            background = [job for job in waiting if job.background]
+            large = [job for job in waiting if job.large]
+            alone = [job for job in waiting if job.alone]
+            ordinary = [job for job in waiting if not (job.background or job.large or job.alone)]
+            with self._running(background, has_time, workers=2):
+                self._run_all(large, has_time, workers=1)
+                self._run_all(ordinary, has_time, workers=WORKERS)
+            self._run_all(alone, has_time, workers=1)
 
     def report(self, jobs, noun="jobs"):
         """Print the slowest jobs, how many have passed, and the others by name. Return whether all have passed."""
@@ -85,17 +92,23 @@ class ReleaseCheck:
             self._directories[job.inputs] = self._directories[()].with_name(f"inputs-{digest[:12]}")
         return Attempts(self._directories[job.inputs], job)
 
-    def _run_queues(self, queues, has_time, workers):
-        """Run the queues side by side, each with `workers` jobs at a time."""
+    def _run_all(self, jobs, has_time, workers):
+        with self._running(jobs, has_time, workers):
+            pass
+
+    @contextmanager
+    def _running(self, jobs, has_time, workers):
+        """Run `workers` jobs at a time during the block, and wait for the rest at its end."""
 
         def attempt(job):
             if not self._interrupted.is_set() and has_time() and self._is_unchanged():
                 self._run_job(job)
 
-        with ExitStack() as stack:
+        with ThreadPoolExecutor(workers) as pool:
             try:
-                runs = [stack.enter_context(ThreadPoolExecutor(workers)).map(attempt, jobs) for jobs in queues]
-                list(chain(*runs))
+                runs = pool.map(attempt, jobs)
+                yield
+                list(runs)
             except KeyboardInterrupt:
                 self._interrupted.set()
 

@@ -143,5 +143,12 @@ def test_background_jobs_run_beside_two_others_at_the_lowest_priority(root):
     assert run(root, [*readers, *writers]) == (True, [])
 
 
+def test_a_large_job_runs_beside_background_jobs_and_before_the_ordinary_ones(root):
+    meet = "mkfifo build/pipe || true; "
+    large = Job("large", meet + "cat build/pipe > build/read", large=True)
+    background = Job("background", meet + "echo x > build/pipe", background=True)
+    assert run(root, [Job("ordinary", "test -s build/read"), large, background]) == (True, [])
+
+
 def test_the_timeout_of_a_background_job_limits_its_cpu_time(root):
     assert run(root, [Job("a", f'test "$(ulimit -t)" = {runner.TIMEOUT_S}', background=True)]) == (True, [])
