@@ -1,18 +1,30 @@
-"""Chooses the loopback ports of a cluster that runs on one machine."""
+"""Chooses the loopback ports of a cluster that runs on one machine.
+
+A port looks free before its node starts and while that node is down. So a process takes its ports from blocks that it
+has reserved, by binding the UDP port with the block's first number. That leaves the TCP ports to the nodes, needs no
+shared file, and ends with the process.
+"""
 
 from __future__ import annotations
 
-import os
+import atexit
 import random
 import socket
 import sys
+import threading
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from raftkv.errors import CannotListen
+from raftkv.forks import per_process
+
 HOST: Final = "127.0.0.1"
-_recent: Final = deque[int](maxlen=200)
-"""The ports that this process chose last. They look free until their nodes have started."""
+BLOCKS: Final = range(12_000, 32_000, 25)
+"""The first port of each block. They lie below the system's ephemeral range, which outgoing connections use."""
+KEPT_BLOCKS: Final = 12
+"""A process releases its oldest block when it has more, so that a long test suite exhausts no ports or descriptors."""
 
 
 @dataclass(frozen=True)
@@ -30,19 +42,12 @@ class Ports:
 
     @classmethod
     def free(cls, count: int) -> Ports:
-        """Return unused ports for `count` nodes.
+        """Return unused ports for `count` nodes, which no other process is given while their block is reserved.
 
-        They lie below the system's ephemeral range, so that a restarted node finds its port still free. The search
-        range depends on the process id, which makes collisions between concurrent callers unlikely.
+        Raises:
+            CannotListen: all blocks are reserved or in use.
         """
-        found: list[int] = []
-        generator = random.SystemRandom()
-        begin = 12_000 + os.getpid() % 20 * 1_000
-        while len(found) < 3 * count:
-            port = generator.randrange(begin, begin + 1_000)
-            if port not in found and port not in _recent and is_free(port):
-                found.append(port)
-                _recent.append(port)
+        found = [_supply().take() for _ in range(3 * count)]
         return cls(found[:count], found[count : 2 * count], found[2 * count :])
 
     def taken(self) -> list[int]:
@@ -60,3 +65,45 @@ def is_free(port: int) -> bool:
         except OSError:
             return False
     return True
+
+
+def reserve(block: int) -> bool:
+    """Reserve the block that begins at this port, and return whether it was available."""
+    reservation = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        reservation.bind((HOST, block))
+    except OSError:
+        reservation.close()
+        return False
+    _reservations.append(reservation)
+    _release(keep=KEPT_BLOCKS)
+    return True
+
+
+class _Supply:
+    """Hands out the ports of one process. It visits the blocks in a random order, and reserves each on arrival."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._unused: Iterator[int] = iter(())
+
+    def take(self) -> int:
+        with self._lock:
+            port = next(filter(is_free, self._unused), None)
+            if port is None:
+                blocks = filter(reserve, random.SystemRandom().sample(BLOCKS, len(BLOCKS)))
+                self._unused = (port for block in blocks for port in range(block, block + BLOCKS.step))
+                port = next(filter(is_free, self._unused), None)
+        if port is None:
+            raise CannotListen(f"no port from {BLOCKS.start} to {BLOCKS.stop - 1} is available on {HOST}")
+        return port
+
+
+@atexit.register
+def _release(keep: int = 0) -> None:
+    while len(_reservations) > keep:
+        _reservations.popleft().close()
+
+
+_reservations: Final = deque[socket.socket]()
+_supply: Final = per_process(_Supply)

@@ -19,6 +19,7 @@ from raftkv.net.loopback import HOST, Ports
 from tests.compat.nodes import free_address
 from tests.compat.release import ROOT
 from tests.drills.process import Process
+from tests.ports import free_base
 from tests.waiting import DEADLINE_SECONDS, run_program, wait_until
 
 NODE = ("-m", "raftkv", "node", "--stop-at-end-of-input", "--config")
@@ -59,17 +60,12 @@ def needs_kill(release):
     return release is not None and release.name in ("0.6.0", "0.7.0")
 
 
-def _free_ports():
-    ports = Ports.from_base(Ports.free(1).client[0], len(NAMES))
-    return None if ports.taken() else ports
-
-
 class Deployment:
     """The files and processes of a cluster. `stack` ends the processes."""
 
     def __init__(self, directory, stack):
         self.directory, self.prod, self._stack = directory, directory / "prod", stack
-        self.ports = dict(zip(NAMES, wait_until("free ports", _free_ports).client, strict=True))
+        self.ports = dict(zip(NAMES, Ports.from_base(free_base(), len(NAMES)).client, strict=True))
         self.nodes = {}
         self._releases = {}
         self.program = NODE

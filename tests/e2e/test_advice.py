@@ -11,9 +11,10 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from raftkv.net.loopback import HOST, Ports, is_free
+from raftkv.net.loopback import HOST, Ports
 from raftkv.tls.renewal import renew_files
 from raftkv_cli.main import main
+from tests.ports import free_base
 from tests.storage.deletions import delete_logs
 from tests.waiting import wait_until
 
@@ -43,7 +44,7 @@ class Deployment:
     def __init__(self, root, stack):
         self.root, self._stack = root, stack
         self.client = ("--config", root / "client.toml")
-        self.ports = [port for port in Ports.free(6).client if is_free(port + 100) and is_free(port + 200)]
+        self.ports = Ports.from_base(free_base(), 6).client
         assert run("init", root, "--node", f"n1={HOST}:{self.ports[0]}").exit_code == 0
 
     def start(self, name, *options):

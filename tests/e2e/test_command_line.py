@@ -23,6 +23,7 @@ from raftkv.errors import RaftkvError, ReplyError
 from raftkv_cli.devcluster.processes import STOP_SECONDS, Ports
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
+from tests.ports import free_base
 
 pytestmark = pytest.mark.skipif(
     sys.platform == "win32", reason="the commands are stopped with SIGTERM, which Windows does not have"
@@ -98,9 +99,7 @@ class DevelopmentCluster:
 @pytest.fixture
 def development(tmp_path: Path) -> Iterator[DevelopmentCluster]:
     """A development cluster that has not been started."""
-    first = 11_000 + os.getpid() % 500 * 8
-    base = next(base for base in range(first, 32_000, 307) if not Ports.from_base(base, 3).taken())
-    cluster = DevelopmentCluster(tmp_path / "data", base)
+    cluster = DevelopmentCluster(tmp_path / "data", free_base())
     yield cluster
     cluster.stop()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import re
 import subprocess
 import sys
@@ -19,6 +18,7 @@ from raftkv import Node, ReplicatedDict
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
 from tests.e2e.cluster import DEADLINE_SECONDS, Cluster
+from tests.ports import free_base
 
 ROOT = Path(__file__).resolve().parents[2]
 THREADS = 4
@@ -77,11 +77,7 @@ def test_a_program_goes_on_when_another_node_dies(tmp_path: Path, own_logging: N
 @pytest.mark.long
 def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/visits.py keep one count, which goes on after the death of one of them."""
-    base = next(
-        base
-        for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0)
-        if not Ports.from_base(base, 3).taken()
-    )
+    base = free_base()
     servers = [
         subprocess.Popen(
             [sys.executable, str(ROOT / "examples/visits.py"), str(number), str(base)],
@@ -146,11 +142,7 @@ def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
 @pytest.mark.long
 def test_the_order_book_trades_on_when_a_process_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/order_book.py keep one book: each trades with what was ordered at the others, also after a death."""
-    base = next(
-        base
-        for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0)
-        if not Ports.from_base(base, 3).taken()
-    )
+    base = free_base()
     command = [sys.executable, str(ROOT / "examples/order_book.py")]
     traders = [
         subprocess.Popen(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import queue
-import random
 import re
 import runpy
 import subprocess
@@ -25,9 +24,10 @@ import raftkv
 from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
 from raftkv.errors import ReplyError
-from raftkv.net.loopback import HOST, Ports
+from raftkv.net.loopback import HOST
 from raftkv_cli.polling import wait_until
 from tests.objects.conftest import node_at
+from tests.ports import free_base
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 DEADLINE_SECONDS = 60.0
@@ -36,11 +36,7 @@ DEADLINE_SECONDS = 60.0
 @contextmanager
 def three(example: str, directory: Path, *more: str) -> Iterator[tuple[int, list[subprocess.Popen[str]]]]:
     """Three processes of an example, and the port from which on they are found."""
-    base = next(
-        base
-        for base in iter(lambda: random.SystemRandom().randrange(11_000, 31_000), 0)
-        if not Ports.from_base(base, 3).taken()
-    )
+    base = free_base()
     started: list[subprocess.Popen[str]] = []
     try:
         for number in (1, 2, 3):

@@ -17,6 +17,7 @@ from raftkv_cli.config.options import settings_of
 from raftkv_cli.devcluster.registry import read_state
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
+from tests.ports import free_base
 
 pytestmark = pytest.mark.long
 
@@ -37,8 +38,7 @@ def test_the_life_of_a_development_cluster(tmp_path, monkeypatch):
     """The working directory holds a module that would break the nodes if they imported it."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "click.py").write_text("raise SystemExit(9)")
-    ports = range(15_500 + os.getpid() % 500 * 8, 32_000, 307)
-    base = next(port for port in ports if not Ports.from_base(port, 5).taken())
+    base = free_base()
     first, _, third = addresses = [f"127.0.0.1:{base + number}" for number in range(3)]
     for name in ("get", "rewind"):
         monkeypatch.setattr(settings_of(main.commands[name])["server"], "default", first)

@@ -10,10 +10,10 @@ import pytest
 
 import raftkv
 from raftkv.admin.transfer.snapshot import Snapshot
-from raftkv.net.loopback import Ports
 from raftkv.objects.machine.journal import Journal
 from raftkv.testing import Cluster
 from raftkv_cli.polling import wait_until
+from tests.ports import free_base
 from tests.shards.commands import document, exported, restore, run
 
 
@@ -162,7 +162,7 @@ def development_cluster(options, log):
 @pytest.mark.long
 def test_a_development_cluster_keeps_its_groups(tmp_path):
     """A node is killed and revived, and the cluster is stopped and started again."""
-    base = wait_until("ports", lambda: not Ports.from_base(port := Ports.free(1).client[0], 2).taken() and port, 10)
+    base = free_base()
     directory, server = ("--data-dir", tmp_path / "data"), f"127.0.0.1:{base}"
     options = *directory, "--base-port", base, "--nodes", 1
     with development_cluster((*options, "--groups", 2), tmp_path / "log"):

@@ -19,6 +19,7 @@ import raftkv
 from raftkv.net.loopback import Ports
 from raftkv_cli.polling import wait_until
 from tests.deploy.manual import step
+from tests.ports import free_base
 from tests.shards.commands import run
 
 INIT, ADD, HEALTH = (step("sharding", "Add a group", words) for words in ("init", "shard add", "health"))
@@ -34,8 +35,7 @@ class Site:
     """Nine machines. The page's 10.0.0.K is the loopback address with the ports of nK."""
 
     def __init__(self, stack):
-        base = wait_until("ports", lambda: not Ports.from_base(port := Ports.free(1).client[0], 9).taken() and port, 10)
-        self.ports, self.stack, self.nodes = Ports.from_base(base, 9), stack, {}
+        self.ports, self.stack, self.nodes = Ports.from_base(free_base(), 9), stack, {}
 
     def words(self, line, shift=0):
         """Return the arguments of a command. `shift` takes it from the page's n4, n5 and n6 to other nodes."""

@@ -12,10 +12,10 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
-from raftkv.net.loopback import Ports, is_free
 from raftkv.server.tls import NodeTls
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
+from tests.ports import free_base
 
 
 def run(*words):
@@ -112,7 +112,7 @@ def test_certificates_cover_every_host_and_can_be_renewed(tmp_path):
 @pytest.mark.long
 def test_a_node_from_init_serves_only_with_the_password_and_survives_sighup(tmp_path):
     """The commands that `init` prints work. SIGHUP logs a reload, or keeps the old files if the new ones are bad."""
-    port = next(port for port in Ports.free(8).client if is_free(port + 100) and is_free(port + 200))
+    port = free_base()
     assert run("init", tmp_path, "--node", f"n1=127.0.0.1:{port}").exit_code == 0
     client, log = ("--config", tmp_path / "client.toml"), tmp_path / "log"
 
