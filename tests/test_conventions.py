@@ -24,7 +24,7 @@ MAX_FUNCTION_LINES = 75
 
 PURE: dict[str, set[str]] = {
     "raft": {"msgspec"},
-    "kv": {"msgspec", "xxhash"},
+    "kv": {"msgspec", "xxhash", "anycrc"},
     "codec": {"msgspec", "xxhash", "fastcrc", "hiredis"},
     "router": {"msgspec"},
 }

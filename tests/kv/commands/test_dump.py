@@ -14,7 +14,6 @@ from raftkv.kv.algorithms.floats import format_score
 from raftkv.kv.arguments import INT64_MAX
 from raftkv.kv.cost_limits import MAX_STEPS, TooSlowForLoop
 from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STRING
-from raftkv.kv.rdb import crc64 as checksums
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.format import MAX_LZF_TOKENS, Content, decode_dump, encode_dump
 from raftkv.kv.replies import OK, CommandError, Failure, Pairs, Reply, SetReply
@@ -39,11 +38,13 @@ def signed(body: bytes) -> bytes:
 
 @pytest.mark.long
 @given(st.binary(max_size=3000))
-def test_folding_changes_no_checksum(data: bytes) -> None:
-    """It is the same as that of one byte after the other, for any length."""
+def test_the_checksum_equals_its_bitwise_definition(data: bytes) -> None:
+    """The library takes other paths for long inputs, depending on the processor."""
     remainder = 0
     for byte in data:
-        remainder = checksums._TABLE[(remainder ^ byte) & 0xFF] ^ remainder >> 8
+        remainder ^= byte
+        for _ in range(8):
+            remainder = remainder >> 1 ^ (0x95AC9329AC4BC9B5 if remainder & 1 else 0)
     assert crc64(data) == remainder
 
 
