@@ -37,7 +37,7 @@ _NODE_ADVICE: Final = {
     r"(?<=is not a standby; run )raftkv member demote ([\w.-]+)(?= first)": Hint.MEMBER_DEMOTE,
     r"(?<=has lost its data; run )raftkv member replace ([\w.-]*\w)": Hint.MEMBER_REPLACE,
     r"(?<=; )`raftkv history`(?= lists the writes)": Hint.HISTORY,
-    r"(?<=machine version 2; see )`raftkv status`": Hint.STATUS,
+    r"(?<=has a leader; see )`raftkv status`": Hint.STATUS,
 }
 """The advice in nodes' error replies. It arrives as text, and released nodes cannot send anything else."""
 

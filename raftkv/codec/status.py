@@ -289,7 +289,7 @@ class ClusterStatus(Struct, frozen=True):
     Attributes:
         configuration: The log index of the current configuration.
         changing: Whether a membership change is in progress.
-        machine_version: The active machine version, or None if the node is repairing its log and does not know it.
+        machine_version: The cluster's machine version, or None if the node has no leader or is repairing its log.
             Release 0.1.0 omits the field and always runs version 1.
         restored: The nodes whose data directory may be an old copy, each with what it is waiting for.
         waiting: Why no leader can be elected, and what to do; empty if there is a leader, or no cause is known.

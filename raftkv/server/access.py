@@ -117,7 +117,7 @@ class AccessWiring:
     def _warn_if_pending(self) -> None:
         if self._access.proposals.pending is not None:
             reason = (
-                "the password file protects only this node, and a reset waits, until the cluster has a leader and "
-                "machine version 2; see `raftkv status`"
+                "the password file protects only this node, and a reset waits, until the cluster has a leader; "
+                "see `raftkv status`"
             )
             self._events.warning("users_not_replicated", reason=reason)

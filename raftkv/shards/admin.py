@@ -11,11 +11,11 @@ import msgspec
 from raftkv.errors import Busy, InvalidRequest
 from raftkv.kv.shards.state import Group, GroupMember, Phase
 from raftkv.kv.shards.steps import OVERLAPS, Cut, Disable, Enable, Learn, Resume, Retire, Suspend
+from raftkv.kv.versions import OLDEST_LIVE_VERSION
 from raftkv.raft.types import Index, NodeId
 from raftkv.shards.former_members import with_former_members
 from raftkv.shards.local_group import LocalGroup
 
-SHARDS_VERSION: Final = 4
 MAX_PAUSE_MS: Final = 600_000
 MAX_LAG: Final = 1_000
 """A standby that lags by at most this many entries counts as caught up, since its report is up to a heartbeat old."""
@@ -50,11 +50,8 @@ class ShardAdmin:
         if self._replica.stays_single:
             raise InvalidRequest(self._replica.stays_single)
         self._group.require_lead()
-        versions = self._replica.versions
-        if versions.applied < SHARDS_VERSION:
-            needs = f"sharding needs machine version {SHARDS_VERSION} and the cluster is at version {versions.applied}"
-            obstacles = versions.obstacles(SHARDS_VERSION)
-            raise Busy(f"{needs}; try again shortly") if obstacles is None else InvalidRequest(f"{needs}: {obstacles}")
+        if self._replica.versions.applied < OLDEST_LIVE_VERSION:
+            raise Busy("the leader has not applied its first write yet; try again shortly")
         if self._replica.machine.shards is None:
             self._check_no_embedded_member()
 

@@ -28,7 +28,7 @@ def test_the_page_follows_a_leader_kill(tab, cluster, tmp_path):
     origin = f"http://{cluster.nodes.spec(viewer).admin}/"
     tab.call("Page.navigate", url=origin)
     for name in (HOSTILE.encode(), b"\x1b[2J\xff"):
-        cluster.wait("version 2", lambda: cluster.status(viewer).machine_version > 1)
+        cluster.wait("the first write", lambda: cluster.status(viewer).machine_version)
         hold_and_enqueue(cluster.redis(viewer), name)
     names = [r"\x1b[2J\xff", HOSTILE]
     cluster.wait("the names", lambda: tab.texts("#locks td.name") == tab.texts("#queues td.name") == names)
@@ -60,7 +60,7 @@ def test_the_page_asks_for_a_login_once_there_are_users(tab, make_cluster):
     """It shows totals to anyone, reports a wrong password, and shows the names after the right one."""
     cluster = make_cluster(1)
     client = cluster.redis(cluster.wait_for_leader())
-    cluster.wait("version 2", lambda: cluster.status().machine_version > 1)
+    cluster.wait("the first write", lambda: cluster.status().machine_version)
     hold_and_enqueue(client, "payroll")
     client.execute_command("ACL", "SETUSER", "default", ">sécret")
     tab.call("Page.navigate", url=f"http://{cluster.nodes.spec('n1').admin}/")

@@ -43,7 +43,7 @@ def test_the_metrics_follow_requests_and_failures(cluster):
     """Requests, errors, locks and tasks are counted, and the leader reports a follower that has stopped."""
     leader, follower = cluster.wait_for_leader(), cluster.followers()[0]
     client = cluster.redis(leader)
-    cluster.wait("version 2", lambda: cluster.status(leader).machine_version > 1)
+    cluster.wait("the first write", lambda: cluster.status(leader).machine_version)
     cluster.wait("all voters", lambda: scrape(cluster, leader)["raftkv_voters_counting"] == 3)
     hold_and_enqueue(client, 'mail "out"')
     cluster.kill(follower)
@@ -97,7 +97,7 @@ def test_names_need_a_login_once_there_are_users(make_cluster):
     """Only a user who may read all locks and queues sees their names. Probes and totals stay open."""
     cluster = make_cluster(1)
     spec, client = cluster.nodes.spec("n1"), cluster.redis(cluster.wait_for_leader())
-    cluster.wait("version 2", lambda: cluster.status().machine_version > 1)
+    cluster.wait("the first write", lambda: cluster.status().machine_version)
     hold_and_enqueue(client, "payroll")
     client.execute_command("ACL SETUSER viewer on >p:w %R~* +@read")
     client.execute_command("ACL SETUSER shop on >pw ~shop:* +@all")
