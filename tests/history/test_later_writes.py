@@ -93,7 +93,7 @@ CASES = [
 
 @pytest.fixture
 def node():
-    with node_at(None, max_machine_version=3) as running:
+    with node_at(None) as running:
         yield running
 
 

@@ -130,7 +130,7 @@ def test_no_later_write_disappears_unless_the_preview_said_so(monkeypatch, seed)
 
     monkeypatch.setattr(rewind.KeyWriter, "_send", kill_midway)
     with (
-        Cluster(quota_bytes=16 << 20, max_machine_version=chance.choice([3, 4])) as cluster,
+        Cluster(quota_bytes=16 << 20) as cluster,
         raftkv.connect(cluster.url, timeout=60) as client,
         ThreadPoolExecutor(len(writers)) as pool,
     ):

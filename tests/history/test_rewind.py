@@ -51,12 +51,11 @@ def fill(client):
 
 
 @pytest.mark.long
-@pytest.mark.sample(2)
-@pytest.mark.parametrize(("version", "step"), [(3, 2000), (3, 2), (2, 2), (1, 2)])
-def test_every_type_comes_back_after_flushall(monkeypatch, version, step):
+@pytest.mark.parametrize("step", [2000, 2])
+def test_every_type_comes_back_after_flushall(monkeypatch, step):
     """With TTLs, consumer groups and other databases, in one step or many. The rewind can be undone."""
     monkeypatch.setattr(changes, "STEP_ELEMENTS", step)
-    with node_at(None, max_machine_version=version) as node, raftkv.connect(node.url, db=3 * (version > 1)) as other:
+    with node_at(None) as node, raftkv.connect(node.url, db=3) as other:
         fill(node.client)
         other.set("other", "database")
         before = contents(node.client), node.client.execute("HPEXPIRETIME", "hash", "FIELDS", 2, "a", "b")

@@ -187,9 +187,9 @@ def test_a_removed_schedule_is_forgotten_after_an_hour():
 
 
 def test_schedules_fire_if_the_declaration_is_refused():
-    """So it is at machine version 2. An outage is logged once."""
+    """So it is for a user without that permission. An outage is logged once."""
     app, now_s, sent = schedules_of("* * * * *"), START_MS / 1000, []
-    errors = [raftkv.Unavailable("down"), raftkv.Unavailable("down"), raftkv.ReplyError("ERR unknown command")]
+    errors = [raftkv.Unavailable("down"), raftkv.Unavailable("down"), raftkv.ReplyError("NOPERM no permission")]
 
     def run(command):
         if errors:

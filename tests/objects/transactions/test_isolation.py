@@ -187,9 +187,8 @@ class Bank:
 
 @pytest.mark.long
 def test_overlapping_transfers_are_serializable():
-    for version in 7, 8:
-        with node_at(None, max_machine_version=version) as node:
-            overlap_two_transfers(Bank(node.client))
+    with node_at(None) as node:
+        overlap_two_transfers(Bank(node.client))
 
 
 def overlap_two_transfers(bank):
