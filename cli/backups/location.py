@@ -40,8 +40,8 @@ class _Outage:
 
 
 def open_location(where: str, what: str, warn: Callable[[str], None]) -> Location:
-    """Return the directory at a path or URL. The arguments and errors are those of `locate`."""
+    """Return the directory at a path or URL. It raises like `locate`, and `warn` gets a long outage."""
     outage = _Outage(warn)
-    location = locate(where, what=what, warn=warn, on_progress=outage.end)
+    location = locate(where, what=what, on_progress=outage.end)
     outage.end()  # loading the store's library was no silence
     return limit_retries(location, is_stopping=outage.is_too_long, on_retry=outage.note_retry)

@@ -12,7 +12,7 @@ from typing import Any, BinaryIO, NamedTuple, Self
 
 from raftkv.backup.store_errors import s3_error_code, s3_failure
 from raftkv.backup.transfers import MAX_FILE_BYTES, OnProgress, Retries, read_whole
-from raftkv.backup.urls import no_warning, open_file_system
+from raftkv.backup.urls import open_file_system
 
 
 class Entry(NamedTuple):
@@ -110,7 +110,7 @@ class RemoteDirectory:
     def for_thread(self) -> Self:
         if self._system.async_impl:  # an asynchronous one runs all requests on its own event loop
             return self
-        system, _ = open_file_system(self._url, no_warning, self._on_progress)
+        system, _ = open_file_system(self._url, self._on_progress)
         return type(self)(system, self._path, self._shown, self._argument, self._url, self._on_progress)
 
     def exists(self) -> bool:

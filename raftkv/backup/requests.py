@@ -9,7 +9,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 from msgspec import Struct
 
 from raftkv.backup.at_exit import ExitSettings
-from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, no_warning
+from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate
 from raftkv.backup.manifest import Manifest, Source
 from raftkv.backup.retention import BackupSet
 from raftkv.codec.origin import Origin
@@ -28,22 +28,19 @@ class Destination(Struct, frozen=True):
     at_exit: ExitSettings | None = None
     """Only for the child of an exiting program."""
 
-    def open(
-        self, warn: Callable[[str], None] = no_warning, on_progress: Callable[[], None] = lambda: None
-    ) -> BackupSet:
+    def open(self, on_progress: Callable[[], None] = lambda: None) -> BackupSet:
         """Return the backups, in this process. The arguments and errors are those of `locate`."""
-        return self.at(locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress))
+        return self.at(locate(self.where, what="the backup destination", on_progress=on_progress))
 
     @contextmanager
     def opened(
         self,
-        warn: Callable[[str], None],
         on_progress: Callable[[], None],
         is_stopping: Callable[[], bool],
         connected: Location | None = None,
     ) -> Iterator[BackupSet]:
         """Like `open`, but disconnect afterwards. `connected` is `where`, if that is open already."""
-        location = connected or locate(self.where, what="the backup destination", warn=warn, on_progress=on_progress)
+        location = connected or locate(self.where, what="the backup destination", on_progress=on_progress)
         try:
             yield self.at(limit_retries(location, is_stopping=is_stopping))
         finally:
@@ -58,10 +55,9 @@ class Destination(Struct, frozen=True):
 
 
 class Session(NamedTuple):
-    """The opened destination, the warnings from opening it, and the way to the node."""
+    """The opened destination, and the way to the node."""
 
     backups: BackupSet
-    warnings: list[str]
     pages: Callable[[], Iterator[bytes]]
     on_progress: Callable[[], None]
 
@@ -73,15 +69,6 @@ class Request(Protocol[_Result_co]):
 
     def run(self, session: Session) -> _Result_co:
         """Carry out the request. It blocks, and raises `BackupError`."""
-
-
-class Warnings(Struct, frozen=True, tag=True):
-    """Returns the warnings from opening the destination."""
-
-    result: ClassVar[Any] = list[str]
-
-    def run(self, session: Session) -> list[str]:
-        return session.warnings
 
 
 class NewestTime(Struct, frozen=True, tag=True):
@@ -146,4 +133,4 @@ class Unreadable(Struct, frozen=True, tag=True):
         return session.backups.unreadable()
 
 
-AnyRequest = Warnings | NewestTime | NewestHasSlots | Add | Prune | Unrelated | Unreadable
+AnyRequest = NewestTime | NewestHasSlots | Add | Prune | Unrelated | Unreadable

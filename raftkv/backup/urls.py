@@ -50,6 +50,8 @@ def check_url(url: str, *, what: str, load: bool) -> None:
                 _check_bucket_url(protocol, link)
             elif protocol in _SFTP:
                 _check_sftp_url(protocol, link)
+                if _CHAIN.search(url):
+                    raise ValueError(f"a chain would not check the server's host key; give only the {protocol}:// URL")
             has_s3fs = protocol in _S3 and find_spec("s3fs") is not None
             if load or not has_s3fs:
                 _check_file_system(protocol, link)
@@ -146,21 +148,14 @@ def protocols_of(url: str) -> list[str]:
     return [link.partition("://")[0] for link in _CHAIN.split(url)]
 
 
-def no_warning(message: str) -> None:
-    """The default for `warn`."""
-
-
-def open_file_system(url: str, warn: Callable[[str], None], on_progress: OnProgress) -> tuple[Any, str]:
-    """Return a new file system for the checked `url`, and the path in it. Each file system raises its own errors.
-
-    `warn` gets a message if the server's identity cannot be verified.
-    """
+def open_file_system(url: str, on_progress: OnProgress) -> tuple[Any, str]:
+    """Return a new file system for the checked `url`, and the path in it. Each file system raises its own errors."""
     import fsspec
 
     if is_sftp(url):
         from raftkv.backup.sftp import open_sftp
 
-        return open_sftp(_split(url), warn, on_progress, for_group=url.endswith(_FOR_GROUP))
+        return open_sftp(_split(url), on_progress, for_group=url.endswith(_FOR_GROUP))
     if is_s3(url):
         return _open_s3(url)
     system, path = fsspec.core.url_to_fs(url, **_UNCACHED)

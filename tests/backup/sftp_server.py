@@ -36,6 +36,13 @@ class SftpServer(ThreadingTCPServer):
         self.status_for = lambda command: None
         """Called with the name of each request. If it returns a status, that is the reply."""
 
+    def make_known(self, *keys, marker=""):
+        """Replace the clients' known_hosts file with `keys` for this server."""
+        file = self.root.parent / ".ssh/known_hosts"
+        file.parent.mkdir(exist_ok=True)
+        host = f"[{HOST}]:{self.server_address[1]}"
+        file.write_text("".join(f"{marker} {host} {key.get_name()} {key.get_base64()}\n" for key in keys))
+
     def url(self, path, password=PASSWORD):
         """Return the URL of `path`, which begins with a slash."""
         login = ":".join(quote(part, safe="") for part in (USER, password) if part)
@@ -148,6 +155,7 @@ def serving_sftp(directory, monkeypatch):
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     (directory / "server").mkdir()
     with SftpServer(directory / "server") as server:
+        server.make_known(server.host_key)
         threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         try:
             yield server

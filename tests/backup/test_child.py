@@ -74,7 +74,6 @@ def test_a_node_logs_no_sftp_password(sftp, tmp_path):
         cluster.wait_for_log("n1", "backup_failed")
         sftp.max_file_bytes = float("inf")
         cluster.wait_for_log("n1", "backup_created")
-    assert "backup_host_unverified" in cluster.log("n1")
     assert "sftp://127.0.0.1" in cluster.log("n1")
     assert "hunter2" not in cluster.log("n1")
 

@@ -10,8 +10,7 @@ import pytest
 from raftkv.backup.archive import Backup
 from raftkv.backup.location import locate
 from raftkv.backup.retention import BackupSet, name_of
-from raftkv.errors import BackupError
-from tests.backup.restored_nodes import run
+from raftkv.errors import BackupError, InvalidSettings
 from tests.backup.samples import CLUSTER_ID, backed_up, filled, pages_of, source_of
 from tests.kv.driver import START_MS
 from tests.waiting import wait_until
@@ -34,7 +33,6 @@ def test_user_password_port_and_path_are_used(sftp):
 def test_a_key_in_the_home_directory_replaces_the_password(sftp, tmp_path):
     """The URL then holds no secret."""
     sftp.client_key = sftp.host_key.generate()
-    (tmp_path / ".ssh").mkdir()
     sftp.client_key.write_private_key_file(tmp_path / ".ssh/id_ecdsa")
     Backup(backed_up(sftp.url("/monday", password=None), filled().store)).verify()
     assert (sftp.root / "monday/manifest.json").exists()
@@ -135,40 +133,41 @@ def test_the_configuration_of_fsspec_applies(sftp, tmp_path, monkeypatch):
     assert locate(sftp.url("/", password=None)).names() == []
 
 
-def write_known_hosts(sftp, *keys, marker=""):
-    file = sftp.root.parent / ".ssh/known_hosts"
-    file.parent.mkdir()
-    host = f"[127.0.0.1]:{sftp.server_address[1]}"
-    file.write_text("".join(f"{marker} {host} {key.get_name()} {key.get_base64()}\n" for key in keys))
+def test_an_unknown_host_is_refused_before_the_login(sftp):
+    """The error has the fingerprint to check."""
+    sftp.make_known()
+    with pytest.raises(BackupError, match="known_hosts") as raised:
+        locate(sftp.url("/monday"))
+    assert sftp.host_key.fingerprint in str(raised.value)
+    assert sftp.passwords == []
 
 
-@pytest.mark.usefixtures("own_logging")
-def test_an_unknown_host_works_with_a_warning(sftp):
-    """The warning has the fingerprint to check."""
-    backed_up(sftp.url("/monday"), filled().store)
-    assert sftp.host_key.fingerprint in run("verify", sftp.url("/monday"))
+def test_a_chain_cannot_avoid_the_check_of_the_host_key(sftp):
+    with pytest.raises(InvalidSettings, match="host key"):
+        locate(f"simplecache::{sftp.url('/monday')}")
+    assert sftp.passwords == []
 
 
 @pytest.mark.parametrize("known_by", ["an old and a new key", "its second key"])
-def test_a_known_host_gives_no_warning(sftp, known_by):
+def test_a_known_host_is_accepted(sftp, known_by):
     """One matching line is enough, even for a type of key that paramiko does not prefer."""
     from paramiko import RSAKey
 
     if known_by == "its second key":
         sftp.further_host_keys = [RSAKey.generate(2048)]
-        write_known_hosts(sftp, *sftp.further_host_keys)
+        sftp.make_known(*sftp.further_host_keys)
     else:
-        write_known_hosts(sftp, sftp.host_key.generate(), sftp.host_key)
-    assert locate(sftp.url("/"), warn=pytest.fail).names() == []
+        sftp.make_known(sftp.host_key.generate(), sftp.host_key)
+    assert locate(sftp.url("/")).names() == []
 
 
 @pytest.mark.parametrize("entry", ["another key", "another type", "revoked"])
 def test_a_contradicting_host_key_is_refused_before_the_login(sftp, entry):
     """The server never sees the password."""
     if entry == "revoked":
-        write_known_hosts(sftp, sftp.host_key, marker="@revoked")
+        sftp.make_known(sftp.host_key, marker="@revoked")
     else:
-        write_known_hosts(sftp, sftp.host_key.generate(bits=384 if entry == "another type" else 256))
+        sftp.make_known(sftp.host_key.generate(bits=384 if entry == "another type" else 256))
     with pytest.raises(BackupError, match="known_hosts"):
         locate(sftp.url("/monday"))
     assert sftp.passwords == []
