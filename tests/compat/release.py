@@ -71,11 +71,12 @@ class Release:
         subprocess.run(command, check=True, timeout=timeout_s, **self.options())
 
 
-def archive_of(name):
-    """The files of a release, as a tar archive."""
+def archive_of(name, *paths):
+    """The files of a release, or those that `paths` select, as a tar archive."""
     commit = COMMITS[name]
+    command = ["git", "archive", commit, *paths]
     try:
-        return subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True, timeout=60).stdout
+        return subprocess.run(command, cwd=ROOT, capture_output=True, check=True, timeout=60).stdout
     except (OSError, subprocess.CalledProcessError) as error:
         raise HistoryMissing(
             f"commit {commit} is not in this checkout; run `git fetch --unshallow` in a clone"
