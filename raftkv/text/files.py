@@ -1,12 +1,13 @@
 """Reads the text files that people write, so that a file reads the same whichever editor or shell saved it.
 
-Notepad adds a byte order mark (BOM), Windows PowerShell redirects to UTF-16, and both end lines with CRLF. The cluster
-secret is read as bytes instead, because release 0.1.0 uses them as they are; see `plain_secret`.
+Notepad adds a byte order mark (BOM), Windows PowerShell redirects to UTF-16, and both end lines with CRLF. Python's
+`json.detect_encoding` recognizes these encodings in any text that has a BOM or begins with an ASCII character.
 """
 
 from __future__ import annotations
 
 import codecs
+import json
 import os
 from pathlib import Path
 from typing import Final
@@ -14,29 +15,6 @@ from typing import Final
 from raftkv.errors import InvalidSettings
 
 MAX_FILE_BYTES: Final = 1 << 20
-_MARKS: Final = (  # the UTF-32 LE mark begins with the UTF-16 LE mark, so it comes first
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-
-
-def detect_encoding(start: bytes) -> tuple[str, int]:
-    """Return the encoding of a text file and the length of its BOM, given at least its first 4 bytes.
-
-    UTF-16 without a BOM is recognized if the text begins with two ASCII characters.
-    """
-    for mark, encoding in _MARKS:
-        if start.startswith(mark):
-            return encoding, len(mark)
-    zeros = [byte == 0 for byte in start[:4]]
-    if zeros == [False, True, False, True]:
-        return "utf-16-le", 0
-    if zeros == [True, False, True, False]:
-        return "utf-16-be", 0
-    return "utf-8", 0
 
 
 def decode_text(data: bytes, *, what: str) -> str:
@@ -49,14 +27,15 @@ def decode_text(data: bytes, *, what: str) -> str:
     Raises:
         InvalidSettings: `data` is in another encoding.
     """
-    encoding, skipped = detect_encoding(data)
-    data = data[skipped:]
     try:
-        text = data.decode(encoding)
+        return _normalized(data.decode(json.detect_encoding(data)))
     except UnicodeDecodeError as error:
-        line = data[: error.start].decode(encoding, "replace").count("\n") + 1
-        name = encoding.upper().removesuffix("-LE").removesuffix("-BE")
+        line = error.object[: error.start].decode(error.encoding, "replace").count("\n") + 1
+        name = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
         raise InvalidSettings(f"{what}, line {line}, is not {name}; save the file as UTF-8") from error
+
+
+def _normalized(text: str) -> str:
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     return text.lstrip("\ufeff").replace("\n\ufeff", "\n")  # concatenated files have a BOM at the start of each
 
@@ -64,14 +43,19 @@ def decode_text(data: bytes, *, what: str) -> str:
 def plain_secret(secret: bytes) -> bytes:
     """Return a secret as a UTF-8 file without BOM would hold it. A secret that is not text is returned unchanged.
 
+    Peers and backups derive keys from the result, so it must never change for any input.
+
     Args:
         secret: a file's bytes without surrounding whitespace, whose removal may have split a UTF-16 character.
     """
-    encoding, _ = detect_encoding(secret)
-    whole = secret[: len(secret) // 2 * 2] if encoding == "utf-16-be" else secret
+    encoding, zeros = json.detect_encoding(secret), [byte == 0 for byte in secret[:4]]
+    if encoding.endswith(("-le", "-be")) and zeros not in ([False, True] * 2, [True, False] * 2):
+        encoding = "utf-8"  # without a BOM, only two ASCII characters distinguish UTF-16 from random bytes
+    is_big_endian = encoding == "utf-16-be" or secret.startswith(codecs.BOM_UTF16_BE)
+    whole = secret[: len(secret) // 2 * 2] if is_big_endian else secret
     try:
-        return decode_text(whole, what="the secret").encode().strip() or secret
-    except InvalidSettings:
+        return _normalized(whole.decode(encoding)).encode().strip() or secret
+    except UnicodeDecodeError:
         return secret
 
 

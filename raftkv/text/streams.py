@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import codecs
 import io
+import json
 from collections.abc import Iterator
 from itertools import chain
 from typing import IO, Any
 
 from raftkv.errors import InvalidRequest
-from raftkv.text.files import detect_encoding
 
 
 class _Chunks(io.RawIOBase):
@@ -40,16 +40,14 @@ def as_utf8(stream: IO[bytes]) -> IO[bytes]:
 
 def _converted(stream: IO[bytes]) -> Iterator[bytes]:
     first = stream.readline()
-    encoding, skipped = detect_encoding(first)
-    if not first.endswith(b"\n") and encoding == "utf-8":  # the whole input, whose lines may end with CR alone
-        yield first[skipped:].replace(b"\r", b"\n")
-        return
-    chunks = chain([first[skipped:]], stream)
-    if encoding == "utf-8":
-        yield from chunks
-        return
+    encoding = json.detect_encoding(first)
     try:
-        yield from (text.encode() for text in codecs.iterdecode(chunks, encoding))
+        if not encoding.startswith("utf-8"):
+            yield from (text.encode() for text in codecs.iterdecode(chain([first], stream), encoding))
+        elif first.endswith(b"\n"):
+            yield from chain([first.removeprefix(codecs.BOM_UTF8)], stream)
+        else:  # the whole input, whose lines may end with CR alone
+            yield first.removeprefix(codecs.BOM_UTF8).replace(b"\r", b"\n")
     except UnicodeDecodeError as error:
         raise InvalidRequest(
             f"the input begins as {encoding.upper()} but does not continue so; save it as UTF-8"

@@ -42,6 +42,12 @@ def test_binary_data_is_unchanged():
     assert (plain_secret(data), as_utf8(io.BytesIO(data)).read()) == (data, data)
 
 
+@pytest.mark.parametrize("secret", [b"a\0bcdefg", b"\0abcdefg", b"a\0\0\0b\0\0\0", b"\0\0\0a\0\0\0b", b"a\0"])
+def test_a_binary_secret_that_resembles_utf16_or_utf32_is_unchanged(secret):
+    """Otherwise nodes of two releases would derive different keys from it."""
+    assert plain_secret(secret) == secret
+
+
 def test_a_tilde_is_home_unless_data_is_already_there(tmp_path, monkeypatch):
     """Release 0.1.0 created a directory named ~, and a node must not start empty beside it."""
     monkeypatch.setenv("HOME", "/home/user")

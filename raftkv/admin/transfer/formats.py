@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -17,7 +18,6 @@ from raftkv.admin.transfer.other_inputs import describe_content
 from raftkv.admin.transfer.rdb_file import SIGNATURE, read_rdb
 from raftkv.admin.transfer.records import BadFile, Item
 from raftkv.kv.size_limits import MAX_VALUE_BYTES
-from raftkv.text.files import detect_encoding
 
 _TEXT_READERS: Final[dict[str, Callable[[IO[str]], Iterator[Item]]]] = {
     "jsonl": read_lines,
@@ -46,9 +46,9 @@ def read_items(file: IO[bytes], form: str | None = None, reporter: Reporter = SI
     if is_rdb and form in (None, "rdb"):
         yield from read_rdb(file, reporter)
         return
-    encoding, skipped = detect_encoding(head)
-    read = _TEXT_READERS[form or _recognize(head[skipped:].decode(encoding, "replace").strip(), reporter)]
-    file.seek(skipped)
+    encoding = json.detect_encoding(head)
+    read = _TEXT_READERS[form or _recognize(head.decode(encoding, "replace").strip(), reporter)]
+    file.seek(0)
     text = io.TextIOWrapper(file, encoding, "surrogateescape")  # the readers refuse invalid bytes, and name the line
     try:
         yield from read(text)
