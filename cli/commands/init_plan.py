@@ -14,7 +14,7 @@ from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
 from raftkv.server.settings import MAX_INITIAL_MEMBERS, Address, NodeSettings, check_name, user_fields
-from raftkv_cli.config.file import read_toml
+from raftkv.text.toml import read_toml
 
 PEER_OFFSET: Final = 100
 ADMIN_OFFSET: Final = 200

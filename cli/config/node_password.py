@@ -10,12 +10,12 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from urllib.parse import unquote, urlsplit
 
 import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings, RaftkvError
+from raftkv.server.settings_file import named_user
 from raftkv.text.passwords import read_password
 from raftkv_cli.config.options import PREFIX, found_in, source_name
 
@@ -76,9 +76,8 @@ def _named_users(ctx: click.Context, *, also_variables: bool) -> Iterator[tuple[
     given = [(key, os.environ.get(PREFIX + key.upper()), PREFIX + key.upper()) for key in keys if also_variables]
     given += [(key, str(found.values.get(key, "")), f"{key} in {found.file}") for key in keys]
     for key, value, where in given:
-        with suppress(ValueError):  # a malformed URL names no user
-            if user := value if key == "user" else unquote(urlsplit(value or "").username or ""):
-                yield user, where
+        if user := named_user(key, value or ""):
+            yield user, where
 
 
 def _history(data_dir: Path | None, password: str) -> tuple[bool, bool, str | None]:

@@ -12,7 +12,6 @@ misplaced secret.
 
 from __future__ import annotations
 
-import difflib
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -25,12 +24,11 @@ from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, check_name, flag, initial_members, parse_cluster
+from raftkv.server.settings_file import nearest, shortened
 from raftkv.text.toml import dotted_members
 
 PREFIX = "RAFTKV_"
-MAX_PROBLEMS = 50
 _PROBLEMS_KEY = "raftkv.settings"
-_COMPARED_LETTERS = 64
 _PRECEDENCE = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT, ParameterSource.DEFAULT_MAP)
 _CONTAINER_VARIABLE = re.compile(
     r"(.+_)?(SERVICE_(HOST|PORT(_.+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)|(.+_)?ENV_.+"
@@ -245,14 +243,6 @@ def settings_of(command: click.Command) -> dict[str, Setting]:
     return found
 
 
-def nearest(name: str, known: Iterable[str]) -> str | None:
-    """Suggest the name in `known` that `name` is a prefix of, or else the most similar one, or None."""
-    normal = name[:_COMPARED_LETTERS].lower().replace("-", "_")
-    names = sorted(known)
-    beginning = [one for one in names if len(normal) > 2 and one.startswith(normal)]
-    return next(iter(beginning or difflib.get_close_matches(normal, names, n=1, cutoff=0.7)), None)
-
-
 def _variables_of(command: click.Command) -> Iterator[str]:
     """Yield the environment variables of all options of `command` and its subcommands."""
     yield from (option.envvar for option in command.params if isinstance(option.envvar, str))
@@ -316,11 +306,3 @@ class MembersType(click.ParamType[dict[str, Address]]):
                 )
             addresses[name] = str(address)
         return initial_members(addresses, what=what)
-
-
-def shortened(text: object) -> str:
-    """Return user-supplied `text` shortened and, if necessary, quoted to fit in a one-line message."""
-    shown = str(text)
-    if not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", shown):
-        shown = repr(shown if len(shown) <= 64 else shown[:60] + "…")
-    return shown

@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from raftkv.text.files import expand_path
-from raftkv.text.units import parse_duration_ms, parse_size_bytes
+from raftkv.text.units import parse_duration_ms, parse_size_bytes, parse_whole_ms
 
 
 class UserPath(click.Path):
@@ -37,7 +37,6 @@ class Quantity(click.IntRange):
     """A whole number of `unit`, which may also be written with another unit."""
 
     unit: str
-    example: str
 
     def parse(self, text: str) -> int:
         """Convert `text`, which has a unit.
@@ -65,19 +64,16 @@ class Quantity(click.IntRange):
 class Milliseconds(Quantity):
     """A duration in milliseconds: ``500``, ``500ms`` or ``2s``."""
 
-    name, unit, example = "duration", "milliseconds", "500ms"
+    name, unit = "duration", "milliseconds"
 
     def parse(self, text: str) -> int:
-        duration_ms = parse_duration_ms(text)
-        if duration_ms.denominator != 1:
-            raise ValueError("round it")
-        return int(duration_ms)
+        return parse_whole_ms(text)
 
 
 class WholeSeconds(Quantity):
     """A duration in whole seconds: ``90`` or ``2h``."""
 
-    name, unit, example = "duration", "seconds", "90s"
+    name, unit = "duration", "seconds"
 
     def parse(self, text: str) -> int:
         seconds = parse_duration_ms(text) / 1000
@@ -89,10 +85,10 @@ class WholeSeconds(Quantity):
 class Size(Quantity):
     """A size in bytes, or a rate in bytes per second: ``1024``, ``64MB`` or ``64MB/s``."""
 
-    name, unit, example = "size", "bytes", "64MB"
+    name, unit = "size", "bytes"
 
     def parse(self, text: str) -> int:
-        return parse_size_bytes(text.removesuffix("/s"))
+        return parse_size_bytes(text)
 
 
 class Seconds(click.FloatRange):

@@ -4,6 +4,7 @@ Lifecycle:
 
 - `server`: `Server`, which opens, listens, runs, drains and closes.
 - `settings`: the settings that users give, and their validation.
+- `settings_file`: checks the keys and value types of a settings file.
 - `node_config`: translates those settings for the node's components.
 - `startup/`: opens the data directory, and decides whether the node resumes, joins or founds a cluster.
 - `repair`: repairs a corrupt log with the peers' help.

@@ -2,8 +2,8 @@
 
 - `files`: reads text files in the encodings that editors produce, and expands ``~`` in paths.
 - `streams`: does the same for input of any length, such as standard input.
-- `toml`: reads a settings file.
-- `passwords`: reads a password file.
+- `toml`: parses a settings file.
+- `passwords`: reads the files of passwords and secrets.
 - `units`: parses durations such as ``500ms`` and sizes such as ``64MB``.
 - `terminal`: makes users' text safe to print.
 """

@@ -45,13 +45,21 @@ def parse_duration_ms(text: str) -> Fraction:
     return total
 
 
+def parse_whole_ms(text: str) -> int:
+    """Like `parse_duration_ms`, but also raise `ValueError` for a fraction of a millisecond."""
+    duration_ms = parse_duration_ms(text)
+    if duration_ms.denominator != 1:
+        raise ValueError("round it to a millisecond")
+    return int(duration_ms)
+
+
 def parse_size_bytes(text: str) -> int:
-    """Return the number of bytes, rounded down, in a size such as ``64MB`` or ``1.5GiB``.
+    """Return the number of bytes, rounded down, in a size such as ``64MB`` or ``1.5GiB``, or a rate such as ``1MB/s``.
 
     Raises:
         ValueError: `text` is not a size with a unit.
     """
-    total = _total(text, _BYTES_PER_UNIT)
+    total = _total(text.removesuffix("/s"), _BYTES_PER_UNIT)
     if total is None:
         raise ValueError("write a number with one of the units B, KB, MB, GB or TB, such as 64MB")
     return int(total)

@@ -9,7 +9,8 @@ import click
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
-from raftkv_cli.config.file import checked, parse_toml
+from raftkv.text.toml import parse_toml
+from raftkv_cli.config.file import checked
 from raftkv_cli.config.options import AddressType, MembersType, Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main
 from tests.cli.config.settings import WHOLE, Value, toml
@@ -48,7 +49,7 @@ def read(document: Mapping[str, object]) -> tuple[dict[str, object], str]:
     ctx = click.Context(main.commands["status"], parent=click.Context(main))
     found = found_in(ctx)
     found.collects, found.file = True, _FILE
-    return checked(document, _KNOWN, ctx), "\n".join(found.problems)
+    return checked(document, _FILE, _KNOWN, ctx), "\n".join(found.problems)
 
 
 def said(document: Mapping[str, object], key: str) -> object:

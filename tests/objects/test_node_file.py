@@ -55,6 +55,9 @@ def test_a_file_supplies_the_arguments_that_are_not_given(config):
         ("min_voters = 0" + FILE, "min_voters"),
         ('user = "app"' + FILE, "password_file"),
         (FILE + 'admin = "127.0.0.1:7201"', "admin"),
+        (FILE + 'server = "127.0.0.1:7001"', "server"),
+        (FILE + "min_voters = 2", "min_voters.*above the first table"),
+        ("nmae = 1\nstandby = 1" + FILE, "nmae.*\nstandby"),
     ],
 )
 def test_a_wrong_setting_is_named(config, text, named):

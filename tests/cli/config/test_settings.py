@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, user_fields
+from raftkv.text.toml import MAX_FILE_BYTES
 from raftkv_cli.commands import cluster
-from raftkv_cli.config.file import MAX_FILE_BYTES
 from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main
 from tests.cli.config.settings import EVERY, NAMES, WHOLE, Value, commands, parsed, some_values, told, toml
@@ -294,7 +294,7 @@ BAD_FILES = [
     (b'\nname = "\xff"', ["line 2", "UTF-8"]),
     ("compact_bytes = " + "9" * 5000, ["number that is too long"]),
     ("name = " + "[" * 5000, ["nested too deep"]),
-    ("#" * (MAX_FILE_BYTES + 1), [f"larger than {MAX_FILE_BYTES} bytes"]),
+    ("#" * (MAX_FILE_BYTES + 1), [f"limit of {MAX_FILE_BYTES} bytes"]),
     ("compact_entrys = 5", ["compact_entrys in", "did you mean compact_entries?"]),
     ("compact-entries = 5", ["did you mean compact_entries?"]),
     (f'secret = "{SECRET}"', ["secret in", "did you mean secret_file?"]),
