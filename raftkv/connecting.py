@@ -9,7 +9,6 @@ if TYPE_CHECKING:
 
     from raftkv.client import AsyncClient, Client
     from raftkv.client.base import ClientOptions
-    from raftkv.tls.client import FilePath
 
 
 @overload
@@ -23,17 +22,7 @@ def connect(url: str, *, decode_responses: Literal[True], **options: Unpack[Clie
 
 
 def connect(
-    url: str,
-    *,
-    timeout: float | None = None,
-    max_connections: int | None = None,
-    decode_responses: bool = False,
-    db: int | None = None,
-    username: str | None = None,
-    password: str | None = None,
-    tls_ca: FilePath | None = None,
-    tls_cert: FilePath | None = None,
-    tls_key: FilePath | None = None,
+    url: str, *, decode_responses: bool = False, **options: Unpack[ClientOptions]
 ) -> Client[bytes] | Client[str]:
     """Return a blocking client of the cluster at `url`, such as ``raftkv://h1:7001,h2:7001``.
 
@@ -42,18 +31,7 @@ def connect(
     from raftkv.client import Client
 
     construct: Callable[..., Client[Any]] = Client  # the overloads need a literal `decode_responses`
-    return construct(
-        url,
-        timeout=timeout,
-        max_connections=max_connections,
-        db=db,
-        username=username,
-        password=password,
-        tls_ca=tls_ca,
-        tls_cert=tls_cert,
-        tls_key=tls_key,
-        decode_responses=decode_responses,
-    )
+    return construct(url, decode_responses=decode_responses, **options)
 
 
 @overload
@@ -69,17 +47,7 @@ def connect_async(
 
 
 def connect_async(
-    url: str,
-    *,
-    timeout: float | None = None,
-    max_connections: int | None = None,
-    decode_responses: bool = False,
-    db: int | None = None,
-    username: str | None = None,
-    password: str | None = None,
-    tls_ca: FilePath | None = None,
-    tls_cert: FilePath | None = None,
-    tls_key: FilePath | None = None,
+    url: str, *, decode_responses: bool = False, **options: Unpack[ClientOptions]
 ) -> AsyncClient[bytes] | AsyncClient[str]:
     """Return an asyncio client of the cluster at `url`. This function is not awaited.
 
@@ -88,15 +56,4 @@ def connect_async(
     from raftkv.client import AsyncClient
 
     construct: Callable[..., AsyncClient[Any]] = AsyncClient  # the overloads need a literal `decode_responses`
-    return construct(
-        url,
-        timeout=timeout,
-        max_connections=max_connections,
-        db=db,
-        username=username,
-        password=password,
-        tls_ca=tls_ca,
-        tls_cert=tls_cert,
-        tls_key=tls_key,
-        decode_responses=decode_responses,
-    )
+    return construct(url, decode_responses=decode_responses, **options)

@@ -25,7 +25,7 @@ from raftkv.errors import Unavailable
 
 def is_closed(client: Client[Any] | AsyncClient[Any]) -> bool:
     """Return whether `client` has been closed."""
-    return client._pool._closed
+    return client._pool.closed
 
 
 def pool_of(client: Client[Any] | AsyncClient[Any]) -> object:
@@ -72,7 +72,7 @@ def at_owner(client: Client[Any] | AsyncClient[Any], key: bytes) -> tuple[Any, S
 
 def advance_session(client: Client[Any], index: int) -> None:
     """Make the session reads of `client` wait for the log `index` too. If their index is unknown, it stays so."""
-    with client._pool._lock:
+    with client._pool.lock:
         client._pool.core.session_index.learn(index, lost=-1)
 
 

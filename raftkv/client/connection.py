@@ -47,9 +47,13 @@ class BaseConnection:
 
     def end(self, reason: str) -> None:
         """Close the connection permanently, keeping the first `reason` given. Any thread may end a blocking one."""
+        self.end_slots(reason)
+        self.drop()
+
+    def end_slots(self, reason: str) -> None:
+        """Like `end`, but leave the sockets to the caller."""
         for slot in (self.slot, *self._branches):
             slot.ended = slot.ended or reason
-        self.drop()
 
     def close(self) -> None:
         """Close all sockets."""

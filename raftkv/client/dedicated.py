@@ -7,7 +7,7 @@ import random
 import time
 from collections.abc import Sequence
 
-from raftkv.client.base import client_observers
+from raftkv import hooks
 from raftkv.client.dedicated_protocol import DedicatedProtocol, ReplyFlow
 from raftkv.client.pool import Pool
 from raftkv.client.protocol import ClientProtocol
@@ -32,8 +32,7 @@ class Dedicated:
         core = ClientProtocol(settings, time.monotonic, random.Random(), os.urandom, protocol=2)
         self._timeout_s = settings.timeout_s
         self._pool = Pool(core, 1, VerbatimReader)
-        for observer in client_observers:
-            observer(self)
+        hooks.current.client_created(self)
         self._conn = self._pool.dedicated()
         self._protocol = DedicatedProtocol(self._pool.core, self._conn.slot)
 

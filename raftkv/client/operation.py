@@ -39,6 +39,11 @@ def run_blocking(work: Coroutine[Any, Any, _Result]) -> _Result:
     raise InvariantBroken("a blocking operation suspended its coroutine")
 
 
+async def result_of(owner: object, returned: Any) -> Any:
+    """Return the result of a call that has blocked if `owner` blocks, and that must be awaited otherwise."""
+    return returned if isinstance(owner, BlockingOperations) else await returned
+
+
 class Operation(Generic[_P, _Result]):
     """Descriptor for a method that blocks on a blocking class and is a coroutine on an asyncio class."""
 

@@ -14,8 +14,8 @@ from typing import Any, Self
 
 from msgspec import structs
 
+from raftkv import hooks
 from raftkv.client.aio import AsyncClient, AsyncPool
-from raftkv.client.base import client_observers
 from raftkv.client.client import Client
 from raftkv.client.options import View
 from raftkv.client.pool import Pool
@@ -68,8 +68,7 @@ class Portable:
         if self.shared_socket is not None:
             client.connect_by(self._connect)
             client.portable = lambda: self
-        for observer in client_observers:
-            observer(client)
+        hooks.current.client_created(client)
         return client
 
     def view_of(self, client: Client[bytes] | AsyncClient[bytes]) -> Any:

@@ -71,7 +71,7 @@ def test_a_connection_on_which_a_task_reads_yet_is_nobody_elses() -> None:
             assert await client.echo("mine") == b"mine"
             answered.set()
             assert await reads[0] == b"late"
-            assert len(client._pool.idle) == 2
+            assert len(client._pool._idle) == 2
             assert not client._pool._busy
 
     asyncio.run(main())
@@ -119,7 +119,7 @@ def test_a_connection_that_was_reset_is_not_used() -> None:
         gone = asyncio.Event()
         async with client_of(answer) as client:
             assert await client.ping() == b"PONG"
-            [line] = client._pool.idle
+            [line] = client._pool._idle
             assert line._streams is not None
             gone.set()
             async with asyncio.timeout(10):

@@ -11,6 +11,7 @@ import re
 import textwrap
 
 from raftkv import errors
+from raftkv.client.base import ClientOptions
 from raftkv.client.commands import Commands
 from tests.documents.markdown import link_pages, table
 
@@ -67,7 +68,13 @@ def _decorators(node):
 
 def _parameters(node):
     text = re.sub(r"^(self|cls)\b(: [\w.]+(\[.*?\])?)?(, /)?(, )?", "", ast.unparse(node.args))
-    return re.sub(r"(: [^=:]+)=", r"\1 = ", text)
+    text = re.sub(r"(: [^=:]+)=", r"\1 = ", text)
+    return text.replace("**options: Unpack[ClientOptions]", _client_options())
+
+
+def _client_options():
+    fields = [node for node in _definition(ClientOptions).body if isinstance(node, ast.AnnAssign)]
+    return ", ".join(f"{ast.unparse(field)} = None" for field in fields)
 
 
 def _signature(node, owner=None):

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftkv.client import AsyncTransaction
-from raftkv.client.base import BaseTransaction, LocalState
+from raftkv.client.base import LocalState
+from raftkv.client.base_transaction import BaseTransaction
 from raftkv.client.pipeline import AtomicQueue
 from raftkv.objects.transactions.queries import Args
 

@@ -1,0 +1,24 @@
+"""`Hooks`: the one object through which `raftkv.testing` observes and redirects the rest of the process.
+
+Importing `raftkv.testing` replaces `current`. In other programs the hooks do nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+class Hooks:
+    """What the library reports. The arguments are untyped, because their modules are layered above this one."""
+
+    def client_created(self, client: Any) -> None:
+        """Handle a new client, before its first call."""
+
+    def node_starting(self, node: Any) -> None:
+        """Handle a `Node` that is about to start. An exception refuses the start."""
+
+    def schedule_defined(self, schedule: Any) -> None:
+        """Handle a new schedule of a task."""
+
+
+current = Hooks()

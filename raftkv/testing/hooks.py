@@ -1,0 +1,25 @@
+"""Connects the library's `Hooks` to the redirections and the test worker."""
+
+from __future__ import annotations
+
+import time
+
+from raftkv.client import Dedicated
+from raftkv.client.base import BaseClient
+from raftkv.embedded.node import Node
+from raftkv.hooks import Hooks
+from raftkv.tasks.cron import Schedule
+from raftkv.testing import redirection, worker
+
+
+class HooksForTests(Hooks):
+    """The hooks of a process that has imported `raftkv.testing`."""
+
+    def client_created(self, client: BaseClient | Dedicated) -> None:
+        redirection.redirect_client(client)
+
+    def node_starting(self, node: Node) -> None:
+        redirection.redirect_node(node)
+
+    def schedule_defined(self, schedule: Schedule) -> None:
+        worker.defined_s[schedule] = time.monotonic()
