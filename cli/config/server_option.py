@@ -19,10 +19,10 @@ from click.core import ParameterSource
 
 from raftkv import Unavailable, Uncertain
 from raftkv.admin.cluster import Admin
-from raftkv.admin.servers import CALL_TIMEOUT_S, SERVER_HINT, as_url, client_settings, in_database
+from raftkv.admin.servers import CALL_TIMEOUT_S, SERVER_HINT, as_url, client_settings, in_database, with_socket
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
-from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, Address, Settings
+from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, UNIX_SCHEME, Address, Settings
 from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.tls.client import url_options
 from raftkv.tls.contexts import new_context, present, trust
@@ -42,16 +42,17 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class ServersType(click.ParamType[str]):
-    """A list of HOST:PORT addresses, or a raftkv:// URL."""
+    """A list of HOST:PORT addresses, a URL, or the data directory of an embedded node."""
 
     name = "host:port,…"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
         try:
-            client_settings(str(value))
+            servers = with_socket(str(value))
+            client_settings(servers)
         except InvalidSettings as error:
             self.fail(str(error), param, ctx)
-        return str(value)
+        return servers
 
 
 def server_option(function: _Function) -> _Function:
@@ -64,7 +65,8 @@ def server_option(function: _Function) -> _Function:
         show_default=True,
         show_envvar=True,
         metavar="HOST:PORT,…",
-        help="Client addresses of the nodes (list all of them to allow failover), or a raftkv:// or raftkvs:// URL.",
+        help="Client addresses of the nodes (list all of them to allow failover), a raftkv:// or raftkvs:// URL, or "
+        "an embedded node's data directory.",
     )
     return decorator(login_options(tls_options(_pass_admin(config_option(function)))))
 
@@ -175,7 +177,7 @@ def tls_options(function: _Function) -> _Function:
 
 
 def _with_tls(servers: str, ca: Path | None, cert: Path | None, key: Path | None) -> str:
-    """Return `servers` as a TLS URL that names these files, or unchanged if there are none.
+    """Return `servers` as a TLS URL that names these files, or unchanged if there are none or it is a socket.
 
     A file in the URL stays if the URL comes from a source that takes precedence.
 
@@ -187,7 +189,7 @@ def _with_tls(servers: str, ca: Path | None, cert: Path | None, key: Path | None
         None if name in in_url and rank("server") < rank(name) else path
         for name, path in (("tls_ca", ca), ("tls_cert", cert), ("tls_key", key))
     )
-    if not (options := url_options(ca, cert, key)):
+    if not (options := url_options(ca, cert, key)) or servers.startswith(UNIX_SCHEME):
         return servers
     ctx = click.get_current_context()
     names = {one.name: source_name(ctx, one) for one in ctx.command.params}

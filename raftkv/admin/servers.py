@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator, Sequence
+from urllib.parse import unquote
 
-from raftkv.client.url import DEFAULT_TIMEOUT_S, Address, Settings, parse_url
+from raftkv.client.url import DEFAULT_TIMEOUT_S, UNIX_SCHEME, Address, Settings, in_url, parse_url, socket_url
 from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
+from raftkv.net.unix import SOCKET_NAME, client_socket_in
+from raftkv.text.files import expand_path
 
-SERVER_HINT = "is a node running there? Set the address with --server or RAFTKV_SERVER"
+SERVER_HINT = (
+    "is a node running there? Set the address, or an embedded node's data directory, with --server or RAFTKV_SERVER"
+)
 CALL_TIMEOUT_S = DEFAULT_TIMEOUT_S + 1
 """The default timeout of a call. It is longer than a node's own timeout, so that the node's error arrives first."""
 LOOKUP_S = 30.0
@@ -19,6 +25,20 @@ LOOKUP_S = 30.0
 def as_url(servers: str) -> str:
     """Return `servers` as a URL."""
     return servers if "://" in servers else "raftkv://" + ",".join(place.strip() for place in servers.split(","))
+
+
+def with_socket(servers: str) -> str:
+    """Return the URL of the socket if `servers` is a data directory or a socket. Otherwise return `servers`.
+
+    A plain name is a host, unless a node has its socket in a directory of that name.
+    """
+    if "://" in servers or not servers or "\0" in servers:
+        return servers
+    path = expand_path(servers).absolute()
+    is_path = servers.startswith(("/", ".", "~")) or ("/" in servers and os.path.exists(path))
+    if is_path and path.name == SOCKET_NAME and not os.path.isdir(path):
+        return socket_url(path)
+    return socket_url(client_socket_in(path)) if is_path or os.path.exists(client_socket_in(path)) else servers
 
 
 def in_database(servers: str, db: int) -> str:
@@ -38,6 +58,10 @@ def at_node(servers: str, address: str) -> str:
     scheme, _, rest = servers.partition("://")
     location, question, options = rest.partition("?")
     credentials, at, nodes = location.rpartition("@")
+    if scheme == UNIX_SCHEME:
+        if address == in_url(unquote(nodes, errors="surrogateescape")):
+            return servers
+        scheme, nodes = "raftkv", ""
     _, slash, path = nodes.partition("/")
     return f"{scheme}://{credentials}{at}{address}{slash}{path}{question}{options}"
 
@@ -65,7 +89,8 @@ def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
 
 def in_resolution_order(addresses: Sequence[Address]) -> Iterator[Address]:
     """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish."""
-    lookups = {address.host: RESOLVER.look_up(address.host) for address in addresses if not is_numeric(address.host)}
+    names = [address.host for address in addresses if not (address.is_socket or is_numeric(address.host))]
+    lookups = {name: RESOLVER.look_up(name) for name in names}
     waiting, started_s = list(addresses), time.monotonic()
     while waiting and (elapsed_s := time.monotonic() - started_s) < LOOKUP_S:
         candidates = waiting if elapsed_s >= GRACE_SECONDS else waiting[:1]

@@ -1,15 +1,16 @@
 """Parse a client URL such as ``raftkv://h1:7001,h2:7001?timeout=5`` into validated settings.
 
-``raftkvs://`` means TLS. ``redis://`` and ``rediss://`` are synonyms. Error messages never include text that may be a
-password.
+``raftkvs://`` means TLS. ``redis://`` and ``rediss://`` are synonyms. ``raftkv+unix:///PATH`` names a Unix socket,
+and so does a percent-encoded path in place of a host. Error messages never include text that may be a password.
 """
 
 from __future__ import annotations
 
 import re
 from ipaddress import IPv6Address
+from pathlib import Path
 from typing import Final
-from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
 from msgspec import Struct
 
@@ -27,7 +28,8 @@ DEFAULT_CONNECTIONS: Final = 16
 LONGEST_TIMEOUT_S: Final = 86_400.0
 
 _TLS_SCHEMES: Final = ("raftkvs", "rediss")
-_SCHEMES: Final = ("raftkv", "redis", *_TLS_SCHEMES)
+UNIX_SCHEME: Final = "raftkv+unix"
+_SCHEMES: Final = ("raftkv", "redis", UNIX_SCHEME, *_TLS_SCHEMES)
 _TLS_OPTIONS: Final = {"tls_ca": "ssl_ca_certs", "tls_cert": "ssl_certfile", "tls_key": "ssl_keyfile"}
 """The options that name TLS files, with their synonyms from redis-py."""
 _ESCAPED_ZONE: Final = re.compile(r"%25(?=.)")
@@ -98,7 +100,8 @@ def parse_url(
     Args:
         url: ``raftkv://[user:password@]host[:port][,host[:port]…][/db][?option=value&…]``. The options are ``timeout``
             (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes, no or groups). A ``raftkvs://`` URL
-            also has ``tls_ca``, ``tls_cert`` and ``tls_key``.
+            also has ``tls_ca``, ``tls_cert`` and ``tls_key``. A Unix socket is
+            ``raftkv+unix://[user:password@]/path[?option=value&…]``, where the database is the option ``db``.
         timeout_s: Seconds allowed per call.
         max_connections: The pool size.
         db: The database.
@@ -109,6 +112,8 @@ def parse_url(
         InvalidSettings: The URL is malformed. The message says how.
     """
     parts = _split(url)
+    if parts.scheme == UNIX_SCHEME:
+        parts = _with_socket_as_node(parts)
     if not parts.netloc or parts.fragment:
         raise InvalidSettings(
             f"the URL {'names no node' if not parts.netloc else 'has a fragment after #'}; write raftkv://host:port"
@@ -134,8 +139,11 @@ def parse_url(
             f"the URL has the option {min(options)!r}; the valid options are timeout, max_connections, spread, "
             "discover, db, tls_ca, tls_cert and tls_key"
         )
+    addresses = tuple(_address(node) for node in nodes.split(",") if node)
+    if tls is not None and any(address.is_socket for address in addresses):
+        raise InvalidSettings("a Unix socket has no TLS; leave out the TLS options")
     return Settings(
-        addresses=tuple(_address(node) for node in nodes.split(",") if node),
+        addresses=addresses,
         timeout_s=url_timeout_s if timeout_s is None else timeout_s,
         max_connections=url_connections if max_connections is None else max_connections,
         db=database,
@@ -146,6 +154,24 @@ def parse_url(
         discover_groups=discover == "groups",
         tls=tls,
     )
+
+
+def socket_url(path: Path) -> str:
+    """Return the URL of the Unix socket at the absolute `path`."""
+    return f"{UNIX_SCHEME}://{quote(bytes(path))}"
+
+
+def in_url(address: str) -> str:
+    """Return an address as a URL lists it among its nodes."""
+    return quote(address, safe="", errors="surrogateescape") if address.startswith("/") else address
+
+
+def _with_socket_as_node(parts: SplitResult) -> SplitResult:
+    """Rewrite a ``raftkv+unix`` URL, so that its path is its only node."""
+    if parts.netloc.rpartition("@")[2] or not parts.path.strip("/"):
+        raise InvalidSettings(f"the URL names no socket; write {UNIX_SCHEME}:///absolute/path, as node.url does")
+    path = unquote(parts.path, errors="surrogateescape")
+    return parts._replace(netloc=parts.netloc + in_url(path), path="")
 
 
 def _split(url: str) -> SplitResult:
@@ -201,7 +227,8 @@ def _tls(scheme: str, options: dict[str, str], arguments: tuple[FilePath | None,
     if scheme in _TLS_SCHEMES:
         return ClientTls.of(*files.values())
     if given := [name for name, path in files.items() if path is not None]:
-        raise InvalidSettings(f"{given[0]} is given, but {scheme}:// does not use TLS; write {scheme}s://")
+        advice = "leave it out" if scheme == UNIX_SCHEME else f"write {scheme}s://"
+        raise InvalidSettings(f"{given[0]} is given, but {scheme}:// does not use TLS; {advice}")
     return None
 
 
@@ -219,6 +246,10 @@ def _number(name: str, text: str | None, default: float) -> float:
 
 
 def _address(node: str) -> Address:
+    if node.upper().startswith("%2F"):
+        if "\0" in (path := unquote(node, errors="surrogateescape")):
+            raise InvalidSettings("the URL names a socket whose path has a NUL byte")
+        return Address(path, 0)
     host, colon, port = node.rpartition(":")
     if node.endswith("]") or not colon:  # no port
         if typo := re.fullmatch(r"(?:((?:[0-9]+\.){3}[0-9]+)\.)?([1-9][0-9]{0,4})", node):

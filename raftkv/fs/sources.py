@@ -9,14 +9,14 @@ from typing import Any
 from raftkv.client import Client
 from raftkv.client.channel import settings_of
 from raftkv.client.source import check_url
-from raftkv.client.url import Address, parse_url
+from raftkv.client.url import Address, in_url, parse_url
 from raftkv.errors import InvalidSettings, ReplyError
 from raftkv.fs.paths import PROTOCOL, split_url
 
 
 def addresses(client: Client[Any]) -> str:
     """Return the ``host:port,…`` that `client` was given."""
-    return ",".join(map(str, settings_of(client).addresses))
+    return ",".join(in_url(str(address)) for address in settings_of(client).addresses)
 
 
 def check_nodes(client: Client[Any], authority: str) -> None:

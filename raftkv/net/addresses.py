@@ -30,7 +30,10 @@ _Result = TypeVar("_Result")
 
 
 class Address(Struct, frozen=True, order=True):
-    """A host and a TCP port, written ``host:port``. An IPv6 host goes in square brackets."""
+    """A host and a TCP port, written ``host:port``. An IPv6 host goes in square brackets.
+
+    A client may also have the address of a Unix socket: its absolute path as the host, and the port 0.
+    """
 
     host: str
     port: int
@@ -65,10 +68,19 @@ class Address(Struct, frozen=True, order=True):
         Raises:
             ValueError: `text` does not end with a port.
         """
+        if text.startswith("/"):
+            return cls(text, 0)
         host, _, port = text.rpartition(":")
         return cls(host.strip("[]"), int(port))
 
+    @property
+    def is_socket(self) -> bool:
+        """Whether `host` is the path of a Unix socket."""
+        return self.host.startswith("/")
+
     def __str__(self) -> str:
+        if self.is_socket:
+            return self.host
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     @property

@@ -1,4 +1,4 @@
-"""Unix sockets whose paths may be longer than a socket address."""
+"""Unix sockets whose paths may be longer than a socket address, and where an embedded node has its own."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+SOCKET_NAME: Final = "socket"
 _MAX_ADDRESS_BYTES: Final = 100
 """The address of a Unix socket holds little more than this."""
 
@@ -44,3 +45,18 @@ def connect_unix(path: Path) -> socket.socket:
         connection.setblocking(True)
         on_error.pop_all()
     return connection
+
+
+def client_socket_in(data_dir: Path) -> Path:
+    """Return the path of the socket at which the embedded node in `data_dir` accepts clients."""
+    return data_dir / ".client" / SOCKET_NAME
+
+
+def connect_client_socket(path: Path) -> socket.socket:
+    """Like `connect_unix`. A plain file at `path` holds the path of the socket; see `server.client_socket`."""
+    try:
+        return connect_unix(Path(os.fsdecode(path.read_bytes())) if path.is_file() else path)
+    except (FileNotFoundError, ConnectionRefusedError, ValueError) as error:
+        raise ConnectionRefusedError(
+            "no node listens there; an embedded node has this socket while it runs, unless it has a client port"
+        ) from error
