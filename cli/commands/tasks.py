@@ -18,13 +18,13 @@ from raftkv.tasks.backlog import read_backlog
 from raftkv.tasks.handle import State
 from raftkv.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
-from raftkv_cli.config.server_option import open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
 from raftkv_cli.output import json_option, print_json, print_line, print_table, write_result
 
 
 @click.group()
 def tasks() -> None:
-    """Inspect, retry, cancel and purge tasks.
+    """Inspect, retry, cancel and purge the tasks of one database.
 
     A command that takes an ID exits with 4 if there is no such task, or if its state does not allow the change.
     """
@@ -61,6 +61,7 @@ def _shown(value: object) -> object:
 @click.option("--after", default="", metavar="ID", help="Start after this id, to get the next page.")
 @json_option
 @server_option
+@database_option
 @timeout_option
 def list_tasks(as_json: bool, admin: Admin, timeout: float | None, limit: int, **filters: Any) -> None:
     """List tasks in the order of their ids, which for generated ids is oldest first."""
@@ -80,6 +81,7 @@ def list_tasks(as_json: bool, admin: Admin, timeout: float | None, limit: int, *
 @tasks.command()
 @json_option
 @server_option
+@database_option
 @timeout_option
 def counts(as_json: bool, admin: Admin, timeout: float | None) -> None:
     """Count the tasks of each queue by state."""
@@ -96,6 +98,7 @@ def counts(as_json: bool, admin: Admin, timeout: float | None) -> None:
 @click.argument("task_id", metavar="ID")
 @json_option
 @server_option
+@database_option
 @timeout_option
 def show(task_id: str, as_json: bool, admin: Admin, timeout: float | None) -> None:
     """Show a task with its arguments, and its result or last error."""
@@ -123,6 +126,7 @@ def show(task_id: str, as_json: bool, admin: Admin, timeout: float | None) -> No
 @click.option("--queue", metavar="NAME", help="With --all: only tasks of this queue.")
 @click.option("--name", metavar="NAME", help="With --all: only calls of this task.")
 @server_option
+@database_option
 @timeout_option
 def retry(task_id: str | None, every: bool, admin: Admin, timeout: float | None, **filters: str | None) -> None:
     """Queue a failed, cancelled or scheduled task now, with all its retries."""
@@ -143,6 +147,7 @@ def retry(task_id: str | None, every: bool, admin: Admin, timeout: float | None,
 @tasks.command()
 @click.argument("task_id", metavar="ID")
 @server_option
+@database_option
 @timeout_option
 def cancel(task_id: str, admin: Admin, timeout: float | None) -> None:
     """Cancel a task. If it is running, it is stopped and commits nothing."""
@@ -163,6 +168,7 @@ def cancel(task_id: str, admin: Admin, timeout: float | None) -> None:
 @click.option("--queue", metavar="NAME", help="Delete only tasks of this queue.")
 @click.option("--name", metavar="NAME", help="Delete only calls of this task.")
 @server_option
+@database_option
 @timeout_option
 def purge(state: State, admin: Admin, timeout: float | None, **filters: str | None) -> None:
     """Delete tasks with their arguments and results, and print their number. This cannot be undone."""

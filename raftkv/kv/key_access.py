@@ -34,8 +34,8 @@ def every_key(access: int) -> Keys:
 class Owners(Protocol):
     """Finds out what the ids in a request refer to."""
 
-    def queue_of(self, task_id: bytes) -> bytes | None:
-        """Return the queue of a task, or None if the task is unknown."""
+    def queue_of(self, task_id: bytes, fence: int | None) -> bytes | None:
+        """Return the queue of the attempt `fence`, or else of the request's database's task, or None if it is unknown."""
 
     def queues_of(self, profile_id: bytes) -> Sequence[bytes] | None:
         """Return the queues of a worker's profile, or None if the profile is unknown."""

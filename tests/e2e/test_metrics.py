@@ -64,7 +64,7 @@ def test_the_metrics_follow_requests_and_failures(cluster):
         assert added[f"raftkv_{stage}_duration_seconds_sum"] > 0
     assert after[f'raftkv_peer_reachable{{peer="{follower}"}}'] == 0
     assert after[f'raftkv_peer_lag_entries{{peer="{follower}"}}'] >= 20
-    assert after['raftkv_queue_tasks{queue="mail \\"out\\"",state="queued"}'] == after["raftkv_locks_held"] == 1
+    assert after['raftkv_queue_tasks{db="0",queue="mail \\"out\\"",state="queued"}'] == after["raftkv_locks_held"] == 1
     assert min(after[f"raftkv_{name}"] for name in ("elections_total", "leader_changes_total", "store_bytes")) >= 1
     slept = next(entry for entry in client.slowlog_get(-1) if entry["command"] == b"DEBUG SLEEP 0.03")
     assert slept["duration"] >= 29_000

@@ -17,6 +17,7 @@ from raftkv.kv.coordination import (
     schedules,
     task_lanes,
     task_limits,
+    task_namespaces,
     tasks,
     timers,
 )
@@ -32,6 +33,7 @@ from tests.kv.coordination import (
     test_locks,
     test_registry,
     test_schedules,
+    test_task_databases,
     test_task_limits,
     test_task_profiles,
 )
@@ -284,7 +286,9 @@ def any_fence_ends_a_running_task(patch):
     patch.setattr(
         tasks,
         "running",
-        lambda keys, task_id, fence: running(keys, task_id, tasks.require(keys, task_id).place),
+        lambda keys, task_id, fence: running(
+            keys, task_id, task.place if (task := tasks.find(keys, task_id)) else fence
+        ),
     )
 
 
@@ -316,7 +320,33 @@ def a_slot_is_never_taken(patch):
 )
 def a_new_profile_misses_the_backlog(patch):
     """A worker sees only the lanes that were empty when it started."""
-    patch.setattr(task_lanes, "in_queue", lambda changes, queue: [])
+    patch.setattr(task_lanes, "in_queue", lambda *arguments: [])
+
+
+@plant("task-database", by=simulated(QUIET, "task database"))
+def all_databases_add_to_one_namespace(patch):
+    """A worker runs the task of another database, and commits its writes to its own."""
+    patch.setattr(task_namespaces, "selected", lambda keys: task_namespaces.OF_DATABASE[0])
+
+
+@plant("task-shared", by=Checks((test_task_databases.test_tasks_from_before_the_upgrade_go_on_in_any_database,)))
+def a_database_sees_only_its_own_namespace(patch):
+    """The tasks that were queued before the upgrade never run."""
+    patch.setattr(task_namespaces, "visible", lambda keys: (task_namespaces.selected(keys),))
+
+
+@plant("task-shared", by=Checks((test_task_databases.test_a_limit_holds_across_the_upgrade,)))
+def a_slot_counts_only_in_its_namespace(patch):
+    """Twice as many tasks run as their limit allows."""
+    patch.setattr(
+        task_limits, "has_slot", lambda keys, namespace, limit: task_limits._taken(keys, namespace, limit) < limit.most
+    )
+
+
+@plant("task-shared", by=Checks((partial(test_task_databases.test_a_schedule_continues_across_the_upgrade, True),)))
+def a_database_inherits_no_schedule(patch):
+    """A time that was fired before the upgrade is fired again."""
+    patch.setattr(schedules, "_inherit", lambda *arguments: None)
 
 
 def _in_a_cluster(test, *arguments):

@@ -18,19 +18,19 @@ from raftkv.admin.transfer.snapshot import KeyFilter, Snapshot, keyspace_of, rec
 from raftkv.admin.transfer.write_commands import collection_commands, set_command
 from raftkv.client.replies import encode_request
 from raftkv.kv.acl.users import USERS
-from raftkv.kv.coordination import rows
+from raftkv.kv.coordination import rows, task_namespaces
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.slots import HOME_SLOT
 
 _LEFT_OUT: Final = {
-    "registry keys": rows.REGISTRY_KEYS,
-    "tasks": rows.TASKS,
-    "locks": rows.LOCKS,
-    "leases": rows.LEASES,
-    "users": USERS.prefix,
+    "registry keys": [rows.REGISTRY_KEYS],
+    "tasks": [namespace.tasks for namespace in task_namespaces.ALL],
+    "locks": [rows.LOCKS],
+    "leases": [rows.LEASES],
+    "users": [USERS.prefix],
 }
-"""What a cluster holds besides keys, and the prefix of its rows."""
+"""What a cluster holds besides keys, and the prefixes of its rows."""
 
 
 class RespExport:
@@ -111,8 +111,8 @@ class RespExport:
             shards = decode_state(snapshot.get(SHARDS_ROW))
             if shards is not None and HOME_SLOT not in shards.slots:
                 continue
-            for name, prefix in _LEFT_OUT.items():
-                if count := snapshot.count(prefix, rows.prefix_end(prefix)):
+            for name, prefixes in _LEFT_OUT.items():
+                if count := sum(snapshot.count(prefix, rows.prefix_end(prefix)) for prefix in prefixes):
                     yield f"{name} ({count:,})"
 
 

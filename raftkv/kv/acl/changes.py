@@ -131,12 +131,16 @@ class ReadUsers(Read, frozen=True, array_like=True, gc=False):
 
 
 class TaskQueue(Read, frozen=True, array_like=True, gc=False):
-    """Return the queue of a task, or None."""
+    """Return the queue of the attempt `fence`, or else of the task in `database`, or None."""
 
+    database: int
     id: bytes
+    fence: int | None
 
     def read(self, keys: Keyspace) -> Reply:
-        task = tasks.TABLE.get(keys, self.id)
+        with keys.selected(self.database):
+            running = None if self.fence is None else tasks.attempt(keys, self.id, self.fence)
+            task = running or tasks.find(keys, self.id)
         return None if task is None else task.options.queue
 
 

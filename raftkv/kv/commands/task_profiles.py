@@ -19,9 +19,8 @@ from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.leases import lease_id
 from raftkv.kv.commands.local_wait import Natural, bounded, number
 from raftkv.kv.commands.tasks import MAX_CLAIM, claim, parse_queues_and_names
-from raftkv.kv.coordination import task_lanes, task_profiles
-from raftkv.kv.coordination.rows import prefix_end
-from raftkv.kv.coordination.tasks import COUNTS, MAX_NAME_BYTES, Name
+from raftkv.kv.coordination import task_lanes, task_namespaces, task_profiles, tasks
+from raftkv.kv.coordination.tasks import MAX_NAME_BYTES, Name
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import Reply, fail
@@ -94,13 +93,17 @@ class TaskBacklog(Read, frozen=True, array_like=True, gc=False, tag=607):
     queues: Names
 
     def read(self, keys: Keyspace) -> Reply:
-        prefix = COUNTS.prefix
         found: list[Reply] = []
-        for queue in self.queues or (row[len(prefix) :] for row, _ in keys.ordered_rows(prefix, prefix_end(prefix))):
+        visible = task_namespaces.visible(keys)
+        for queue in self.queues or (each for each, _ in tasks.counts(keys, visible)):
             keys.spend(ROW_STEPS)
-            for name, count in task_lanes.sizes(keys, queue):
-                keys.spend(2 * ROW_STEPS)
-                found.append([queue, name, count, int(task_profiles.is_served(keys, queue, name))])
+            by_name: dict[bytes, tuple[int, bool]] = {}
+            for namespace in visible:
+                for name, levels in task_lanes.in_queue(keys, namespace, queue):
+                    keys.spend(2 * ROW_STEPS)
+                    count, served = by_name.get(name) or (0, task_profiles.is_served(keys, namespace, queue, name))
+                    by_name[name] = count + sum(level.count for level in levels), served
+            found += ([queue, name, count, int(served)] for name, (count, served) in by_name.items())
         return found
 
     def named_keys(self, access: int) -> list[Keys]:

@@ -1,5 +1,7 @@
 """Commands on tasks. The rules are in `kv.coordination.tasks`.
 
+Each database has its own tasks.
+
 For producers and operators::
 
     RAFTKV.TASK.ENQUEUE id queue name arguments [option ...]   1; 0 if the id is in use or the CRON time was fired
@@ -45,13 +47,13 @@ from typing import Annotated, ClassVar, Final, Literal
 
 from msgspec import Meta, structs
 
+from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import Command, Read, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.leases import keys_unless_own_lease, lease_id
 from raftkv.kv.commands.local_wait import LocalWait, Natural, bounded, number, options
-from raftkv.kv.coordination import leases, task_lanes, task_limits, tasks
-from raftkv.kv.coordination.rows import prefix_end
+from raftkv.kv.coordination import leases, task_lanes, task_limits, task_namespaces, tasks
 from raftkv.kv.coordination.tasks import Duration, Name, Options, State, Task
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
@@ -188,7 +190,7 @@ class HeldTasks(Read, frozen=True, array_like=True, gc=False, tag=333):
         found: list[Reply] = []
         size = 0
         for task_id, task in islice(tasks.held(keys, self.lease, self.after), MAX_CLAIM):
-            arguments = tasks.arguments(keys, task_id)
+            arguments = tasks.arguments(keys, task_id, task)
             keys.visit_value(len(arguments))
             found.append(_attempt(task_id, task, arguments))
             size += len(arguments)
@@ -349,10 +351,10 @@ class ShowTask(Read, frozen=True, array_like=True, gc=False, tag=340):
     id: Name
 
     def read(self, keys: Keyspace) -> Reply:
-        task = tasks.TABLE.get(keys, self.id)
+        task = tasks.find(keys, self.id)
         if task is None:
             return None
-        arguments, outcome = tasks.arguments(keys, self.id), tasks.outcome(keys, self.id)
+        arguments, outcome = tasks.arguments(keys, self.id, task), tasks.outcome(keys, self.id, task)
         keys.visit_value(len(arguments) + len(outcome or b""))
         result, error = (outcome, None) if task.state is State.DONE else (None, outcome)
         return {**_summary(keys, self.id, task), b"arguments": arguments, b"result": result, b"error": error}
@@ -396,11 +398,9 @@ class ListTasks(Read, frozen=True, array_like=True, gc=False, tag=342):
     name: bytes | None
 
     def read(self, keys: Keyspace) -> Reply:
-        prefix = tasks.TABLE.prefix
         found: list[Reply] = []
-        for seen, (row, value) in enumerate(keys.ordered_rows(prefix + self.after + b"\0", prefix_end(prefix)), 1):
+        for seen, (task_id, task) in enumerate(tasks.listed(keys, self.after), 1):
             keys.visit()
-            task_id, task = row[len(prefix) :], tasks.TABLE.decode(value)
             if (
                 self.state in (None, task.state)
                 and self.queue in (None, task.options.queue)
@@ -422,11 +422,10 @@ class CountTasks(Read, frozen=True, array_like=True, gc=False, tag=343):
     since_version: ClassVar[int] = 2
 
     def read(self, keys: Keyspace) -> Reply:
-        prefix = tasks.COUNTS.prefix
         found: dict[Reply, Reply] = {}
-        for row, value in keys.ordered_rows(prefix, prefix_end(prefix)):
+        for queue, counts in tasks.counts(keys, task_namespaces.visible(keys)):
             keys.spend(ROW_STEPS)
-            found[row[len(prefix) :]] = dict(zip(STATES, tasks.COUNTS.decode(value), strict=True))
+            found[queue] = dict(zip(STATES, counts, strict=True))
         return found
 
 
@@ -442,10 +441,15 @@ def parse_attempt(args: Sequence[bytes]) -> tuple[bytes, int]:
     return _name(args[1]), number(args[2], "the fence", 1)
 
 
-def queue_of_task(query: KeyQuery) -> list[Keys]:
+def queue_of_task(query: KeyQuery, fence: int | None = None) -> list[Keys]:
     """Find the key of a command on the task in its first argument: the name of the task's queue."""
-    queue = None if query.owners is None else query.owners.queue_of(query.request[1])
+    queue = None if query.owners is None else query.owners.queue_of(query.request[1], fence)
     return [every_key(query.access) if queue is None else Keys(queue, query.access)]
+
+
+def queue_of_attempt(query: KeyQuery) -> list[Keys]:
+    """As `queue_of_task`, for a command whose second argument is a fence."""
+    return queue_of_task(query, parse_integer(query.request[2]))
 
 
 FAMILY.declare(
@@ -454,7 +458,7 @@ FAMILY.declare(
     "write fast",
     lambda args: ReleaseTask(*parse_attempt(args)),
     "Give a claimed task back",
-    find_keys=queue_of_task,
+    find_keys=queue_of_attempt,
 )
 FAMILY.declare(
     "raftkv.task.check",
@@ -462,7 +466,7 @@ FAMILY.declare(
     "readonly fast guard",
     lambda args: CheckTask(*parse_attempt(args)),
     "Abort the transaction unless an attempt is current",
-    find_keys=queue_of_task,
+    find_keys=queue_of_attempt,
 )
 FAMILY.declare(
     "raftkv.task.cancel",
@@ -595,7 +599,7 @@ def _parse_fail(args: Sequence[bytes]) -> Command:
 
 
 FAMILY.declare(
-    "raftkv.task.fail", -4, "write fast", _parse_fail, "End an attempt with an error", find_keys=queue_of_task
+    "raftkv.task.fail", -4, "write fast", _parse_fail, "End an attempt with an error", find_keys=queue_of_attempt
 )
 
 
@@ -609,7 +613,7 @@ FAMILY.declare(
     "write fast",
     _parse_postpone,
     "Give a claimed task back, to be queued after a pause",
-    find_keys=queue_of_task,
+    find_keys=queue_of_attempt,
 )
 
 

@@ -11,6 +11,7 @@ history     the bounded history of registry events that watches read
 hash_feeds  the bounded history of a tracked hash, which a dict's watches read
 locks       fair counting locks, whose tickets are fencing tokens
 tasks       tasks, their attempts and fences, retries and schedules
+task_namespaces  keeps the tasks of each database apart
 task_lanes  the order in which queued tasks are claimed
 task_limits    limits on how many tasks with one key run at a time
 task_profiles  an index of the lanes that a worker serves

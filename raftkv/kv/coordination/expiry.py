@@ -20,6 +20,7 @@ _ATTACHMENTS: Final[dict[bytes, Callable[[Changes, Sequence[bytes]], None]]] = {
     locks.ATTACHMENT: locks.lease_ended,
     tasks.ATTACHMENT: tasks.lease_ended,
     task_profiles.ATTACHMENT: task_profiles.lease_ended,
+    task_profiles.DATABASE_ATTACHMENT: task_profiles.database_ended,
 }
 
 
@@ -31,6 +32,7 @@ def end_lease(changes: Changes, lease_id: int) -> None:
 
 _TIMERS: Final[dict[bytes, Callable[[Changes, int, bytes], None]]] = {
     leases.TIMER: lambda changes, due_ms, name: end_lease(changes, int.from_bytes(name)),
+    tasks.SHARED_TIMER: tasks.shared_timer_fired,
     tasks.TIMER: tasks.timer_fired,
     hash_feeds.TIMER: hash_feeds.timer_fired,
 }

@@ -29,6 +29,8 @@ msgpack arrays.
     oW profile, name              ->  (empty)            the profile has this task name
     oJ queue                      ->  the profiles that have this queue
     oK queue, key                 ->  the number of slots that limited tasks have taken
+    oN profile                    ->  how many of its leases serve each database
+    oD database, letter, name     ->  that database's rows T, A, O, L, R, Q, K, S and s; see task_namespaces
 
 Lease ids, revisions and tickets count up from 1 and are never reused.
 """
@@ -69,11 +71,13 @@ TASK_PROFILES: Final = ORDERED + b"V"
 TASK_PROFILE_NAMES: Final = ORDERED + b"W"
 TASK_QUEUE_PROFILES: Final = ORDERED + b"J"
 TASK_SLOTS: Final = ORDERED + b"K"
+TASK_PROFILE_DATABASES: Final = ORDERED + b"N"
+TASK_DATABASES: Final = ORDERED + b"D"
 
 HOME_TABLES: Final = (
     LEASES, ATTACHMENTS, REGISTRY_KEYS, REGISTRY_VALUES, HISTORY_EXTENT, HISTORY, LOCKS, LOCK_REQUESTS, TASKS,
     TASK_ARGUMENTS, TASK_OUTCOMES, TASK_LANES, TASK_ORDER, TASK_COUNTS, TASK_SCHEDULES, SCHEDULE_USES, TASK_SUSPECTS,
-    TASK_PROFILES, TASK_PROFILE_NAMES, TASK_QUEUE_PROFILES, TASK_SLOTS,
+    TASK_PROFILES, TASK_PROFILE_NAMES, TASK_QUEUE_PROFILES, TASK_SLOTS, TASK_PROFILE_DATABASES, TASK_DATABASES,
 )  # fmt: skip
 """The rows that only the home group of a sharded cluster has: all but those that feeds use."""
 
@@ -82,7 +86,7 @@ _encoder: Final = msgspec.msgpack.Encoder()
 
 
 class Table(Generic[_Record]):
-    """The rows under one prefix, which hold records of one type."""
+    """The rows under one prefix, which hold records of one type. With an empty prefix, names are whole row keys."""
 
     def __init__(self, prefix: bytes, record: type[_Record]) -> None:
         self.prefix = prefix

@@ -14,8 +14,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftkv.kv.coordination.rows import TASK_LANES, TASK_ORDER, Table, prefix_end, signal, u64
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
+from raftkv.kv.coordination.rows import Table, prefix_end, signal, u64
+from raftkv.kv.coordination.task_namespaces import Namespace, rows_of
+from raftkv.kv.keyspace import Changes, Keyspace
 
 
 class Level(Struct, array_like=True):
@@ -27,7 +28,7 @@ class Level(Struct, array_like=True):
     first: bytes
 
 
-_LANES: Final = Table(TASK_LANES, list[Level])
+_LANES: Final = Table(b"", list[Level])
 
 
 def lane_of(queue: bytes, name: bytes) -> bytes:
@@ -36,38 +37,28 @@ def lane_of(queue: bytes, name: bytes) -> bytes:
 
 
 def lane_signal(lane: bytes) -> bytes:
-    """Raised when the lane gains a task."""
+    """Raised when the lane gains a task, in any namespace."""
     return signal(b"lane", lane)
 
 
-def levels(keys: Keyspace, lane: bytes) -> list[Level]:
+def levels(keys: Keyspace, namespace: Namespace, lane: bytes) -> list[Level]:
     """The levels of the lane that hold tasks."""
-    return _LANES.get(keys, lane) or []
+    return _LANES.get(keys, namespace.lanes + lane) or []
 
 
-def in_queue(changes: Changes, queue: bytes) -> list[tuple[bytes, list[Level]]]:
+def in_queue(keys: Keyspace, namespace: Namespace, queue: bytes) -> Iterator[tuple[bytes, list[Level]]]:
     """The task name and the levels of each lane of `queue` that holds tasks."""
-    prefix, found = b"%b%c%b" % (TASK_LANES, len(queue), queue), []
-    for row, value in changes.ordered_rows(prefix, prefix_end(prefix)):
-        changes.budget.step(ROW_STEPS)
-        found.append((row[len(prefix) + 1 :], _LANES.decode(value)))
-    return found
+    for name, value in rows_of(keys, b"%b%c%b" % (namespace.lanes, len(queue), queue)):
+        yield name[1:], _LANES.decode(value)
 
 
-def sizes(keys: Keyspace, queue: bytes) -> Iterator[tuple[bytes, int]]:
-    """The task name and the number of tasks of each lane of `queue` that holds any."""
-    prefix = b"%b%c%b" % (TASK_LANES, len(queue), queue)
-    for row, value in keys.ordered_rows(prefix, prefix_end(prefix)):
-        yield row[len(prefix) + 1 :], sum(level.count for level in _LANES.decode(value))
+def _prefix(namespace: Namespace, lane: bytes, rank: int) -> bytes:
+    return namespace.order + lane + rank.to_bytes(2, signed=True)
 
 
-def _prefix(lane: bytes, rank: int) -> bytes:
-    return TASK_ORDER + lane + rank.to_bytes(2, signed=True)
-
-
-def push(changes: Changes, lane: bytes, rank: int, position: int, task_id: bytes) -> bool:
+def push(changes: Changes, namespace: Namespace, lane: bytes, rank: int, position: int, task_id: bytes) -> bool:
     """Add a task, and return whether it is the first of its level."""
-    found = levels(changes, lane)
+    found = levels(changes, namespace, lane)
     for level in found:
         if level.rank == rank:
             level.count += 1
@@ -76,15 +67,15 @@ def push(changes: Changes, lane: bytes, rank: int, position: int, task_id: bytes
             break
     else:
         found.append(level := Level(rank, 1, position, task_id))
-    _LANES.put(changes, lane, found)
-    changes.put_ordered(_prefix(lane, rank) + u64(position), task_id)
+    _LANES.put(changes, namespace.lanes + lane, found)
+    changes.put_ordered(_prefix(namespace, lane, rank) + u64(position), task_id)
     changes.pushed[lane_signal(lane)] = None
     return level.head == position
 
 
-def remove(changes: Changes, lane: bytes, rank: int, position: int) -> Level | None:
+def remove(changes: Changes, namespace: Namespace, lane: bytes, rank: int, position: int) -> Level | None:
     """Take out a task that `push` added. If it was the first of its level, return what is left of that."""
-    found, prefix = levels(changes, lane), _prefix(lane, rank)
+    found, prefix = levels(changes, namespace, lane), _prefix(namespace, lane, rank)
     level = next(each for each in found if each.rank == rank)
     changes.put_ordered(prefix + u64(position), None)
     level.count -= 1
@@ -94,14 +85,14 @@ def remove(changes: Changes, lane: bytes, rank: int, position: int) -> Level | N
     elif was_first:
         row, level.first = next(changes.ordered_rows(prefix + u64(position + 1), prefix_end(prefix)))
         level.head = int.from_bytes(row[len(prefix) :])
-    _LANES.put(changes, lane, found or None)
+    _LANES.put(changes, namespace.lanes + lane, found or None)
     return level if was_first else None
 
 
-def clear(changes: Changes, lane: bytes) -> None:
+def clear(changes: Changes, namespace: Namespace, lane: bytes) -> None:
     """Take out all tasks."""
-    for level in levels(changes, lane):
-        prefix = _prefix(lane, level.rank)
+    for level in levels(changes, namespace, lane):
+        prefix = _prefix(namespace, lane, level.rank)
         for row, _ in list(changes.ordered_rows(prefix + u64(level.head), prefix_end(prefix))):
             changes.put_ordered(row, None)
-    _LANES.put(changes, lane, None)
+    _LANES.put(changes, namespace.lanes + lane, None)

@@ -5,6 +5,9 @@ their leases does. It has a lane of its own, which holds the first task of each 
 claim reads one lane, and a blocked worker waits for one signal. In return, a change of a first task updates every
 profile that covers it, which is why a queue has few of them.
 
+Workers of all databases share a profile, which has a lane in each namespace. So a profile that was registered before
+the databases were separated serves its workers' databases without being registered again.
+
 All numbers here are machine rules.
 """
 
@@ -16,14 +19,16 @@ from typing import Final
 
 from msgspec import Struct, msgpack
 
-from raftkv.kv.coordination import leases, rows, task_lanes
+from raftkv.kv.coordination import leases, rows, task_lanes, task_namespaces
 from raftkv.kv.coordination.rows import Table, prefix_end, u64
+from raftkv.kv.coordination.task_namespaces import SHARED, Namespace
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 
 ID_BYTES: Final = 32
 MAX_PER_QUEUE: Final = 8
 ATTACHMENT: Final = b"p"
+DATABASE_ATTACHMENT: Final = b"d"
 
 
 class Profile(Struct, array_like=True):
@@ -35,6 +40,8 @@ class Profile(Struct, array_like=True):
 
 TABLE: Final = Table(rows.TASK_PROFILES, Profile)
 _BY_QUEUE: Final = Table(rows.TASK_QUEUE_PROFILES, list[bytes])
+_DATABASES: Final = Table(rows.TASK_PROFILE_DATABASES, dict[int, int])
+"""By profile, the number of its leases in each database. Those from before machine version 9 are in none."""
 
 
 def lane_of(profile_id: bytes) -> bytes:
@@ -54,7 +61,22 @@ def serve(changes: Changes, lease_id: int, queues: Sequence[bytes], names: Seque
     profile.leases += 1
     TABLE.put(changes, profile_id, profile)
     leases.attach(changes, lease_id, ATTACHMENT, profile_id)
+    if (database := task_namespaces.selected(changes).database) is not None:
+        leases.attach(changes, lease_id, DATABASE_ATTACHMENT, bytes([database]) + profile_id)
+        _count_lease(changes, profile_id, database, 1)
     return profile_id
+
+
+def _count_lease(changes: Changes, profile_id: bytes, database: int, difference: int) -> None:
+    counts = _DATABASES.get(changes, profile_id) or {}
+    counts[database] = counts.get(database, 0) + difference
+    _DATABASES.put(changes, profile_id, {each: count for each, count in sorted(counts.items()) if count} or None)
+
+
+def database_ended(changes: Changes, attached: Sequence[bytes]) -> None:
+    """Stop counting an ended lease among those that serve its database."""
+    for each in attached:
+        _count_lease(changes, each[1:], each[0], -1)
 
 
 def _create(changes: Changes, profile_id: bytes, queues: list[bytes], names: list[bytes]) -> Profile:
@@ -62,16 +84,26 @@ def _create(changes: Changes, profile_id: bytes, queues: list[bytes], names: lis
     for name in names:
         changes.put_ordered(rows.TASK_PROFILE_NAMES + profile_id + name, b"")
     known = set(names)
+    in_use = [each for each in task_namespaces.existing(changes) if any(task_namespaces.rows_of(changes, each.counts))]
     for queue in queues:
         others = _BY_QUEUE.get(changes, queue) or []
         if len(others) >= MAX_PER_QUEUE:
             fail(f"a queue is already in {MAX_PER_QUEUE} profiles, which is the limit; use RAFTKV.TASK.CLAIM")
         _BY_QUEUE.put(changes, queue, [*others, profile_id])
-        for name, levels in task_lanes.in_queue(changes, queue):
-            for level in levels if name in known else ():
-                changes.budget.step(ROW_STEPS)
-                task_lanes.push(changes, lane_of(profile_id), level.rank, level.head, level.first)
+        for namespace in in_use:
+            _index_backlog(changes, namespace, profile_id, queue, known)
     return Profile(0, queues)
+
+
+def _index_backlog(changes: Changes, namespace: Namespace, profile_id: bytes, queue: bytes, names: set[bytes]) -> None:
+    """Put the first tasks of `queue` with `names` into the lane of a new profile."""
+    firsts: list[task_lanes.Level] = []
+    for name, levels in task_lanes.in_queue(changes, namespace, queue):
+        changes.budget.step(ROW_STEPS)
+        firsts += levels if name in names else ()
+    for level in firsts:
+        changes.budget.step(ROW_STEPS)
+        task_lanes.push(changes, namespace, lane_of(profile_id), level.rank, level.head, level.first)
 
 
 def require(keys: Keyspace, lease_id: int, profile_id: bytes) -> None:
@@ -95,31 +127,39 @@ def lease_ended(changes: Changes, attached: Sequence[bytes]) -> None:
         prefix = rows.TASK_PROFILE_NAMES + profile_id
         for row, _ in list(changes.ordered_rows(prefix, prefix_end(prefix))):
             changes.put_row(row, None)
-        task_lanes.clear(changes, lane_of(profile_id))
+        for namespace in task_namespaces.existing(changes):
+            task_lanes.clear(changes, namespace, lane_of(profile_id))
 
 
 def _covering(keys: Keyspace, queue: bytes, name: bytes) -> list[bytes]:
-    """The lanes of the profiles that have both `queue` and `name`."""
+    """The profiles that have both `queue` and `name`."""
     found = _BY_QUEUE.get(keys, queue) or ()
-    return [lane_of(each) for each in found if keys.row(rows.TASK_PROFILE_NAMES + each + name) is not None]
+    return [each for each in found if keys.row(rows.TASK_PROFILE_NAMES + each + name) is not None]
 
 
-def is_served(keys: Keyspace, queue: bytes, name: bytes) -> bool:
-    """Whether a profile has both `queue` and `name`."""
-    return bool(_covering(keys, queue, name))
+def is_served(keys: Keyspace, namespace: Namespace, queue: bytes, name: bytes) -> bool:
+    """Whether a lease that may take tasks of `namespace` has a profile with both `queue` and `name`."""
+    for profile_id in _covering(keys, queue, name):
+        if namespace is SHARED or namespace.database in (counts := _DATABASES.get(keys, profile_id) or {}):
+            return True
+        if (profile := TABLE.get(keys, profile_id)) and profile.leases > sum(counts.values()):
+            return True
+    return False
 
 
-def push(changes: Changes, queue: bytes, name: bytes, rank: int, position: int, task_id: bytes) -> None:
+def push(
+    changes: Changes, namespace: Namespace, queue: bytes, name: bytes, rank: int, position: int, task_id: bytes
+) -> None:
     """Append a task to its lane, and keep the profiles up to date."""
-    if task_lanes.push(changes, task_lanes.lane_of(queue, name), rank, position, task_id):
-        for lane in _covering(changes, queue, name):
-            task_lanes.push(changes, lane, rank, position, task_id)
+    if task_lanes.push(changes, namespace, task_lanes.lane_of(queue, name), rank, position, task_id):
+        for lane in map(lane_of, _covering(changes, queue, name)):
+            task_lanes.push(changes, namespace, lane, rank, position, task_id)
 
 
-def remove(changes: Changes, queue: bytes, name: bytes, rank: int, position: int) -> None:
+def remove(changes: Changes, namespace: Namespace, queue: bytes, name: bytes, rank: int, position: int) -> None:
     """Take out a task that `push` added."""
-    if level := task_lanes.remove(changes, task_lanes.lane_of(queue, name), rank, position):
-        for lane in _covering(changes, queue, name):
-            task_lanes.remove(changes, lane, rank, position)
+    if level := task_lanes.remove(changes, namespace, task_lanes.lane_of(queue, name), rank, position):
+        for lane in map(lane_of, _covering(changes, queue, name)):
+            task_lanes.remove(changes, namespace, lane, rank, position)
             if level.count:
-                task_lanes.push(changes, lane, rank, level.head, level.first)
+                task_lanes.push(changes, namespace, lane, rank, level.head, level.first)

@@ -15,20 +15,27 @@ not be the task's fault: it is counted separately and queued again at once, ahea
 that keeps crashing is a *suspect*. A lease runs one suspect at a time, so that a task that kills whole workers reaches
 the crash limit without the tasks that ran beside it.
 
+A task belongs to the database that enqueued it (`task_namespaces`). A fence identifies its attempt in any database.
+
 All numbers here are machine rules.
 """
 
 from __future__ import annotations
 
 import enum
+import heapq
 from collections.abc import Iterator, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct, msgpack, structs
 
-from raftkv.kv.coordination import leases, rows, task_lanes, task_limits, task_profiles, timers
+from raftkv.errors import StateDamaged
+from raftkv.kv.coordination import leases, rows, task_lanes, task_limits, task_namespaces, task_profiles, timers
 from raftkv.kv.coordination.rows import Table, counter, increment, prefix_end, signal, u64
 from raftkv.kv.coordination.task_limits import Limit
+from raftkv.kv.coordination.task_namespaces import OF_DATABASE, SHARED, Namespace
 from raftkv.kv.coordination.timers import Clock
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
@@ -56,7 +63,9 @@ MAX_CRON_LEAD_MS: Final = 60_000
 """How early a time of a schedule may be fired. A worker whose clock is far ahead must not use up the coming times."""
 
 ATTACHMENT: Final = b"t"
-TIMER: Final = b"t"
+TIMER: Final = b"d"
+"""Its name is the database and the id."""
+SHARED_TIMER: Final = b"t"
 _NUMBERS: Final = b"task"
 
 _NEW, _INTERRUPTED, _SUSPECT, _RANKS = range(4)
@@ -98,6 +107,7 @@ class Task(Struct, array_like=True, gc=False):
         rank: its level in the lane while it is queued.
         place: its position in the lane while it is queued, and its fence while it runs.
         limit: see `task_limits`.
+        database: None in the shared namespace.
     """
 
     options: Options
@@ -113,10 +123,16 @@ class Task(Struct, array_like=True, gc=False):
     failures: int = 0
     crashes: int = 0
     limit: Limit | None = None
+    database: int | None = None
+
+    @property
+    def namespace(self) -> Namespace:
+        """Where its rows are."""
+        return SHARED if self.database is None else OF_DATABASE[self.database]
 
 
-TABLE: Final = Table(rows.TASKS, Task)
-COUNTS: Final = Table(rows.TASK_COUNTS, list[int])
+TABLE: Final = Table(b"", Task)
+COUNTS: Final = Table(b"", list[int])
 """By queue, the number of tasks in each `State`."""
 
 
@@ -125,30 +141,67 @@ def position(keys: Keyspace) -> int:
     return counter(keys, _NUMBERS)
 
 
-def arguments(keys: Keyspace, task_id: bytes) -> bytes:
+def arguments(keys: Keyspace, task_id: bytes, task: Task) -> bytes:
     """The payload that the task was enqueued with."""
-    return keys.row(rows.TASK_ARGUMENTS + task_id) or b""
+    return keys.row(task.namespace.arguments + task_id) or b""
 
 
-def outcome(keys: Keyspace, task_id: bytes) -> bytes | None:
+def outcome(keys: Keyspace, task_id: bytes, task: Task) -> bytes | None:
     """The result of a task that is done; otherwise the error of its last attempt, if there is one."""
-    return keys.row(rows.TASK_OUTCOMES + task_id)
+    return keys.row(task.namespace.outcomes + task_id)
+
+
+def counts(keys: Keyspace, namespaces: Sequence[Namespace]) -> Iterator[tuple[bytes, list[int]]]:
+    """Each queue of `namespaces`, in order, with the number of its tasks in each `State`."""
+    merged = heapq.merge(*(task_namespaces.rows_of(keys, each.counts) for each in namespaces))
+    for queue, found in groupby(merged, key=itemgetter(0)):
+        yield queue, [sum(column) for column in zip(*(COUNTS.decode(row) for _, row in found), strict=True)]
+
+
+def listed(keys: Keyspace, after: bytes) -> Iterator[tuple[bytes, Task]]:
+    """The tasks of the selected database whose ids follow `after`, in order."""
+    found = (task_namespaces.rows_of(keys, each.tasks, after + b"\0") for each in task_namespaces.visible(keys))
+    return ((task_id, TABLE.decode(row)) for task_id, row in heapq.merge(*found))
 
 
 def finished_signal(task_id: bytes) -> bytes:
-    """Raised when the task finishes."""
+    """Raised when a task with this id finishes, in any database."""
     return signal(b"task", task_id)
 
 
+def find(keys: Keyspace, task_id: bytes) -> Task | None:
+    """The task that the selected database has under this id, if any."""
+    for namespace in task_namespaces.visible(keys):
+        if (task := TABLE.get(keys, namespace.tasks + task_id)) is not None:
+            return task
+    return None
+
+
 def require(keys: Keyspace, task_id: bytes) -> Task:
-    """The task; fails the command with NOTASK if there is none."""
-    return TABLE.get(keys, task_id) or fail("no task has this id; finished tasks are kept for a limited time", "NOTASK")
+    """As `find`, but fail the command with NOTASK if there is none."""
+    return find(keys, task_id) or fail("no task has this id; finished tasks are kept for a limited time", "NOTASK")
+
+
+def _indexed(task: Task | None) -> Task:
+    """The task that a lane, a timer or a lease names."""
+    if task is None:
+        raise StateDamaged("the state refers to a task that it lacks; restart the node to rebuild its state")
+    return task
+
+
+def attempt(keys: Keyspace, task_id: bytes, fence: int) -> Task | None:
+    """The task that runs with this id and `fence`, in whichever database."""
+    for namespace in task_namespaces.search_order(keys):
+        task = TABLE.get(keys, namespace.tasks + task_id)
+        if task is not None and task.state is State.RUNNING and task.place == fence:
+            return task
+    return None
 
 
 def running(keys: Keyspace, task_id: bytes, fence: int) -> Task:
     """The task, if `fence` is its current attempt; otherwise fails the command with TASKLOST."""
-    task = TABLE.get(keys, task_id)
-    if task is None or task.state is not State.RUNNING or task.place != fence or not leases.find(keys, task.lease):
+    task = attempt(keys, task_id, fence)
+    if task is None or not leases.find(keys, task.lease):
         fail(f"attempt {fence} is over: it has ended, its lease has ended, or the task was cancelled", "TASKLOST")
     return task
 
@@ -157,39 +210,50 @@ def held(keys: Keyspace, lease_id: int, after: int) -> Iterator[tuple[bytes, Tas
     """The tasks that run under the lease with a fence above `after`, in the order of their fences."""
     prefix = rows.ATTACHMENTS + u64(lease_id) + ATTACHMENT
     for row, _ in keys.ordered_rows(prefix + u64(after + 1), prefix_end(prefix)):
-        task_id = row[len(prefix) + 8 :]
-        yield task_id, require(keys, task_id)
+        yield _attached(keys, row[len(prefix) :])
+
+
+def _attached(keys: Keyspace, name: bytes) -> tuple[bytes, Task]:
+    """The id and the task of a lease's attachment."""
+    return name[8:], _indexed(attempt(keys, name[8:], int.from_bytes(name[:8])))
 
 
 # Every change of state is `_leave`, which undoes what the old state set up, followed by `_enter`.
 
 
 def _store(changes: Changes, task_id: bytes, task: Task) -> None:
-    """A task without a limit has the row of machine version 2, which lacks that field."""
-    changes.put_ordered(rows.TASKS + task_id, msgpack.encode(task if task.limit else structs.astuple(task)[:-1]))
+    """A shared task has the row of machine version 3, or without a limit that of version 2, which have fewer fields."""
+    fields = task if task.database is not None else structs.astuple(task)[: -1 if task.limit else -2]
+    changes.put_ordered(task.namespace.tasks + task_id, msgpack.encode(fields))
+
+
+def _timer(task_id: bytes, task: Task) -> tuple[bytes, bytes]:
+    """The kind and the name of the task's timer."""
+    return (SHARED_TIMER, task_id) if task.database is None else (TIMER, bytes([task.database]) + task_id)
 
 
 def _count(changes: Changes, task: Task, difference: int) -> None:
-    counts = COUNTS.get(changes, task.options.queue) or [0] * len(State)
-    counts[task.state] += difference
-    COUNTS.put(changes, task.options.queue, counts if any(counts) else None)
+    row = task.namespace.counts + task.options.queue
+    by_state = COUNTS.get(changes, row) or [0] * len(State)
+    by_state[task.state] += difference
+    COUNTS.put(changes, row, by_state if any(by_state) else None)
     if task.limit and not task.limit.waits and task.state in (State.QUEUED, State.RUNNING):
-        task_limits.take(changes, task.limit, difference)
+        task_limits.take(changes, task.namespace, task.limit, difference)
 
 
 def _leave(changes: Changes, task_id: bytes, task: Task) -> None:
     _count(changes, task, -1)
     if task.limit and task.limit.waits:
-        task_lanes.remove(changes, task_limits.lane_of(task.limit), task.rank, task.place)
+        task_lanes.remove(changes, task.namespace, task_limits.lane_of(task.limit), task.rank, task.place)
         task.limit.waits = False
     elif task.state is State.QUEUED:
-        task_profiles.remove(changes, task.options.queue, task.options.name, task.rank, task.place)
+        task_profiles.remove(changes, task.namespace, task.options.queue, task.options.name, task.rank, task.place)
     elif task.state is State.RUNNING:
         leases.detach(changes, task.lease, ATTACHMENT, u64(task.place) + task_id)
         if task.crashes >= SUSPECT_CRASHES:
             changes.put_row(rows.TASK_SUSPECTS + u64(task.lease), None)
     else:
-        timers.cancel(changes, Clock.LOG, task.due_ms, TIMER, task_id)
+        timers.cancel(changes, Clock.LOG, task.due_ms, *_timer(task_id, task))
     task.due_ms = task.rank = task.place = task.lease = 0
 
 
@@ -198,20 +262,32 @@ def _enter(changes: Changes, task_id: bytes, task: Task, state: State) -> None:
     _count(changes, task, 1)
     _store(changes, task_id, task)
     if task.limit:
-        _admit(changes, task.limit)
+        _admit(changes, task.namespace, task.limit)
 
 
-def _admit(changes: Changes, limit: Limit) -> None:
-    """Give the free slots of the limit's key to the tasks that wait for them."""
-    while (task_id := task_limits.first_waiting(changes, limit)) is not None:
-        task = require(changes, task_id)
-        if task.limit is None or task_limits.taken(changes, limit) >= task.limit.most:
-            return
-        task_lanes.remove(changes, task_limits.lane_of(limit), task.rank, task.place)
-        task_limits.take(changes, limit, 1)
+def _admit(changes: Changes, changed: Namespace, limit: Limit) -> None:
+    """Give the free slots of the limit's key to the tasks that wait for them. Shared tasks go first."""
+    if changed is not SHARED and task_limits.first_waiting(changes, SHARED, limit) is None:
+        _admit_in(changes, changed, limit)
+    elif _admit_in(changes, SHARED, limit):
+        for namespace in task_namespaces.existing(changes)[1:]:
+            _admit_in(changes, namespace, limit)
+
+
+def _admit_in(changes: Changes, namespace: Namespace, limit: Limit) -> bool:
+    """Admit the waiting tasks of one namespace, and return whether none is left."""
+    while (task_id := task_limits.first_waiting(changes, namespace, limit)) is not None:
+        task = _indexed(TABLE.get(changes, namespace.tasks + task_id))
+        if task.limit is None or not task_limits.has_slot(changes, namespace, task.limit):
+            return False
+        task_lanes.remove(changes, task.namespace, task_limits.lane_of(limit), task.rank, task.place)
+        task_limits.take(changes, namespace, limit, 1)
         task.limit.waits, task.place = False, increment(changes, _NUMBERS)
-        task_profiles.push(changes, task.options.queue, task.options.name, task.rank, task.place, task_id)
+        task_profiles.push(
+            changes, task.namespace, task.options.queue, task.options.name, task.rank, task.place, task_id
+        )
         _store(changes, task_id, task)
+    return True
 
 
 def _queue(changes: Changes, task_id: bytes, task: Task, rank: int = _NEW) -> None:
@@ -219,9 +295,11 @@ def _queue(changes: Changes, task_id: bytes, task: Task, rank: int = _NEW) -> No
     task.place = increment(changes, _NUMBERS)
     if task.limit:
         task.limit.waits = True
-        task_lanes.push(changes, task_limits.lane_of(task.limit), task.rank, task.place, task_id)
+        task_lanes.push(changes, task.namespace, task_limits.lane_of(task.limit), task.rank, task.place, task_id)
     else:
-        task_profiles.push(changes, task.options.queue, task.options.name, task.rank, task.place, task_id)
+        task_profiles.push(
+            changes, task.namespace, task.options.queue, task.options.name, task.rank, task.place, task_id
+        )
     _enter(changes, task_id, task, State.QUEUED)
 
 
@@ -230,13 +308,13 @@ def _schedule(changes: Changes, task_id: bytes, task: Task, due_ms: int) -> None
         _queue(changes, task_id, task)
         return
     task.due_ms = due_ms
-    timers.schedule(changes, Clock.LOG, due_ms, TIMER, task_id)
+    timers.schedule(changes, Clock.LOG, due_ms, *_timer(task_id, task))
     _enter(changes, task_id, task, State.SCHEDULED)
 
 
 def _finish(changes: Changes, task_id: bytes, task: Task, state: State) -> None:
     task.due_ms = changes.clock_ms + task.options.keep_ms
-    timers.schedule(changes, Clock.LOG, task.due_ms, TIMER, task_id)
+    timers.schedule(changes, Clock.LOG, task.due_ms, *_timer(task_id, task))
     changes.pushed[finished_signal(task_id)] = None
     _enter(changes, task_id, task, state)
 
@@ -245,10 +323,12 @@ def enqueue(
     changes: Changes, task_id: bytes, options: Options, payload: bytes, due_ms: int, limit: Limit | None = None
 ) -> bool:
     """Add a task that may run from `due_ms` on. Returns False, and does nothing, if the id is in use."""
-    if changes.row(rows.TASKS + task_id) is not None:
+    if find(changes, task_id) is not None:
         return False
-    changes.put_row(rows.TASK_ARGUMENTS + task_id, payload)
-    _schedule(changes, task_id, Task(options, increment(changes, _NUMBERS), changes.clock_ms, limit=limit), due_ms)
+    namespace = task_namespaces.selected(changes)
+    changes.put_row(namespace.arguments + task_id, payload)
+    task = Task(options, increment(changes, _NUMBERS), changes.clock_ms, limit=limit, database=namespace.database)
+    _schedule(changes, task_id, task, due_ms)
     return True
 
 
@@ -256,14 +336,15 @@ def fire(changes: Changes, schedule: bytes, wall_ms: int, *, missed: bool) -> bo
     """Record that the schedule has reached `wall_ms`, and return whether that time is to be fired.
 
     It is not if this time or a later one was recorded before. A `missed` time, one that passed before the caller
-    started, is also not fired for a new schedule.
+    started, is also not fired for a new schedule. A database continues a schedule of the shared namespace.
     """
     if changes.to_log_time(wall_ms) > changes.clock_ms + MAX_CRON_LEAD_MS:
         fail(f"the time is more than {MAX_CRON_LEAD_MS // 1000} s ahead of the cluster's clock")
-    last = changes.row(rows.TASK_SCHEDULES + schedule)
+    row = task_namespaces.selected(changes).schedules + schedule
+    last = changes.row(row) or changes.row(SHARED.schedules + schedule)
     if last is not None and wall_ms <= int.from_bytes(last):
         return False
-    changes.put_row(rows.TASK_SCHEDULES + schedule, u64(wall_ms))
+    changes.put_row(row, u64(wall_ms))
     return last is not None or not missed
 
 
@@ -271,25 +352,30 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
     """Start attempts of up to `count` tasks from `lanes`, by priority and then by age. Returns each with its id and
     arguments."""
     leases.require(changes, lease_id)
-    waiting = {lane: found for lane in lanes if (found := task_lanes.levels(changes, lane))}
+    waiting = {
+        (namespace, lane): found
+        for namespace in task_namespaces.visible(changes)
+        for lane in lanes
+        if (found := task_lanes.levels(changes, namespace, lane))
+    }
     suspects = rows.TASK_SUSPECTS + u64(lease_id)
     has_suspect = bool(waiting) and changes.row(suspects) is not None
     claimed: list[tuple[bytes, Task, bytes]] = []
     size = 0
     while len(claimed) < count and size < CLAIM_BYTES:
         heads = [
-            (-level.rank, level.head, level.first, lane)
-            for lane, found in waiting.items()
+            (-level.rank, level.head, level.first, place)
+            for place, found in waiting.items()
             for level in found
             if not (has_suspect and level.rank % _RANKS == _SUSPECT)
         ]
         if not heads:
             break
         changes.budget.work(len(heads))
-        _, _, task_id, lane = min(heads)
-        task = require(changes, task_id)
+        _, _, task_id, (namespace, lane) = min(heads)
+        task = _indexed(TABLE.get(changes, namespace.tasks + task_id))
         _leave(changes, task_id, task)
-        waiting[lane] = task_lanes.levels(changes, lane)
+        waiting[namespace, lane] = task_lanes.levels(changes, namespace, lane)
         task.place, task.lease = increment(changes, _NUMBERS), lease_id
         task.attempts += 1
         leases.attach(changes, lease_id, ATTACHMENT, u64(task.place) + task_id)
@@ -297,7 +383,7 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
             has_suspect = True
             changes.put_row(suspects, b"")
         _enter(changes, task_id, task, State.RUNNING)
-        payload = arguments(changes, task_id)
+        payload = arguments(changes, task_id, task)
         size += len(payload)
         claimed.append((task_id, task, payload))
     return claimed
@@ -306,7 +392,7 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
 def complete(changes: Changes, task_id: bytes, task: Task, result: bytes) -> None:
     """End the attempt of a running task with its result."""
     _leave(changes, task_id, task)
-    changes.put_row(rows.TASK_OUTCOMES + task_id, result)
+    changes.put_row(task.namespace.outcomes + task_id, result)
     _finish(changes, task_id, task, State.DONE)
 
 
@@ -317,7 +403,7 @@ def fail_attempt(
     the backoff or after `after_ms`."""
     fence, options = task.place, task.options
     _leave(changes, task_id, task)
-    changes.put_row(rows.TASK_OUTCOMES + task_id, error[:MAX_ERROR_BYTES])
+    changes.put_row(task.namespace.outcomes + task_id, error[:MAX_ERROR_BYTES])
     task.failures += 1
     if final or task.failures > options.retries:
         _finish(changes, task_id, task, State.FAILED)
@@ -336,7 +422,7 @@ def crash(changes: Changes, task_id: bytes, task: Task, error: bytes) -> None:
         _finish(changes, task_id, task, State.FAILED)
     else:
         _queue(changes, task_id, task, _INTERRUPTED)
-    changes.put_row(rows.TASK_OUTCOMES + task_id, error[:MAX_ERROR_BYTES])
+    changes.put_row(task.namespace.outcomes + task_id, error[:MAX_ERROR_BYTES])
 
 
 def release(changes: Changes, task_id: bytes, task: Task) -> None:
@@ -353,21 +439,21 @@ def postpone(changes: Changes, task_id: bytes, task: Task, reason: bytes) -> Non
     """
     _leave(changes, task_id, task)
     task.attempts -= 1
-    changes.put_row(rows.TASK_OUTCOMES + task_id, reason[:MAX_ERROR_BYTES])
+    changes.put_row(task.namespace.outcomes + task_id, reason[:MAX_ERROR_BYTES])
     delay_ms = min(max((changes.clock_ms - task.created_ms) // 4, MIN_POSTPONE_MS), MAX_POSTPONE_MS)
     _schedule(changes, task_id, task, changes.clock_ms + delay_ms)
 
 
 def delete(changes: Changes, task_id: bytes, state: State) -> bool:
     """Forget a task now, if it is in `state`. Returns whether it was."""
-    task = TABLE.get(changes, task_id)
+    task = find(changes, task_id)
     if task is None or task.state is not state:
         return False
     _leave(changes, task_id, task)
-    _forget(changes, task_id)
+    _forget(changes, task.namespace, task_id)
     changes.pushed[finished_signal(task_id)] = None
     if task.limit:
-        _admit(changes, task.limit)
+        _admit(changes, task.namespace, task.limit)
     return True
 
 
@@ -395,19 +481,28 @@ def retry(changes: Changes, task_id: bytes) -> bool:
 def lease_ended(changes: Changes, attached: Sequence[bytes]) -> None:
     """Queue the tasks of a lease again."""
     for each in attached:
-        crash(changes, each[8:], require(changes, each[8:]), b"the worker's lease ended")
+        crash(changes, *_attached(changes, each), b"the worker's lease ended")
 
 
-def timer_fired(changes: Changes, due_ms: int, task_id: bytes) -> None:
+def timer_fired(changes: Changes, due_ms: int, name: bytes) -> None:
     """Queue a scheduled task, or forget a finished one."""
-    task = require(changes, task_id)
+    _time_is_up(changes, OF_DATABASE[name[0]], name[1:])
+
+
+def shared_timer_fired(changes: Changes, due_ms: int, task_id: bytes) -> None:
+    """As `timer_fired`, for a task of the shared namespace."""
+    _time_is_up(changes, SHARED, task_id)
+
+
+def _time_is_up(changes: Changes, namespace: Namespace, task_id: bytes) -> None:
+    task = _indexed(TABLE.get(changes, namespace.tasks + task_id))
     _leave(changes, task_id, task)
     if task.state is State.SCHEDULED:
         _queue(changes, task_id, task)
     else:
-        _forget(changes, task_id)
+        _forget(changes, task.namespace, task_id)
 
 
-def _forget(changes: Changes, task_id: bytes) -> None:
-    for prefix in (rows.TASKS, rows.TASK_ARGUMENTS, rows.TASK_OUTCOMES):
+def _forget(changes: Changes, namespace: Namespace, task_id: bytes) -> None:
+    for prefix in (namespace.tasks, namespace.arguments, namespace.outcomes):
         changes.put_row(prefix + task_id, None)

@@ -48,7 +48,7 @@ class _Monitors(Protocol):
         """Return whether the connection is a monitor."""
 
 
-class AccessControl(StoredOwners):
+class AccessControl:
     """The users of a node and its connections, and the owners of its tasks and leases.
 
     Args:
@@ -74,7 +74,6 @@ class AccessControl(StoredOwners):
         disconnect: Callable[[Connection], None],
         wake: Callable[[], None],
     ) -> None:
-        super().__init__(lambda read: replica.machine.read(read) if replica.ready_to_serve else None)
         self._replica = replica
         self._connections = connections
         self._blocked = blocked
@@ -165,6 +164,13 @@ class AccessControl(StoredOwners):
         connection.guarded = not (free or connection.user == OWNER)
         connection.fast_path_ok = False
 
+    def owners(self, connection: Connection) -> StoredOwners:
+        """Return what looks up the ids in the next request of `connection`."""
+        replica = self._replica
+        return StoredOwners(
+            lambda read: replica.machine.read(read) if replica.ready_to_serve else None, connection.next_database
+        )
+
     def check_in_background(self, connection: Connection, user: User, request: LongRequest) -> Denial | Failure | None:
         """Check a request that takes too long for the event loop; see `long_checks.checked_in_background`."""
         if not self._replica.ready_to_serve:
@@ -251,7 +257,7 @@ class AccessControl(StoredOwners):
             return Denial("command", request[0].lower()).failure
         reason: Denial | Failure | None
         if steps_to_check(user, request) <= MAX_INLINE_STEPS:
-            reason = denial(user, request, self)
+            reason = denial(user, request, self.owners(connection))
         else:
             reason = self.check_in_background(connection, user, request)
         return reason.failure if isinstance(reason, Denial) else reason
@@ -259,7 +265,10 @@ class AccessControl(StoredOwners):
     def _recheck(self, connection: Connection, user: User | None) -> None:
         if (
             user is None
-            or (connection in self._blocked and denial(user, connection.blocking_request, self) is not None)
+            or (
+                connection in self._blocked
+                and denial(user, connection.blocking_request, self.owners(connection)) is not None
+            )
             or (self._monitors.watches(connection) and denial(user, [b"monitor"]) is not None)
             or not all(may_subscribe(user, name, is_pattern=wild) for name, wild in self._pubsub.names_of(connection))
         ):

@@ -128,7 +128,7 @@ class Guard:
         if type(request) is not LongRequest:
             if (steps := steps_to_check(user, request)) <= MAX_INLINE_STEPS:
                 self.steps += steps
-                return denial(user, request, self._access)
+                return denial(user, request, self._access.owners(connection))
             request = requests[place] = LongRequest(request)
         return self._access.check_in_background(connection, user, request)
 
@@ -171,7 +171,8 @@ class Guard:
         inner = request[4:] if spec.name == "raftkv.once" else request
         failed: Command | None = None
         try:
-            if inner[0].lower() == b"raftkv.task.complete" and denial(user, inner[:4], self._access) is None:
+            owners = self._access.owners(connection)
+            if inner[0].lower() == b"raftkv.task.complete" and denial(user, inner[:4], owners) is None:
                 completion = parse_request(inner[:4])
                 if isinstance(completion, CompleteTask):
                     text = f"a write is not allowed, so nothing was committed: {failure.code} {failure.message}"

@@ -51,9 +51,10 @@ class _Check(Read, frozen=True, array_like=True, gc=False):
 
     user: User
     request: Sequence[bytes]
+    database: int
 
     def read(self, keys: Keyspace) -> Reply:
-        found = denial(self.user, self.request, StoredOwners(lambda lookup: lookup.read(keys)))
+        found = denial(self.user, self.request, StoredOwners(lambda lookup: lookup.read(keys), self.database))
         return None if found is None else list(structs.astuple(found))
 
 
@@ -72,5 +73,5 @@ def checked_in_background(
                 if not connection.closed:
                     connection.mark_dirty()
 
-        replica.read_in_background(_Check(user, request), done)
+        replica.read_in_background(_Check(user, request, connection.next_database), done)
     return request.objection

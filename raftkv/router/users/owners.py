@@ -10,14 +10,18 @@ from raftkv.kv.replies import Reply
 
 
 class StoredOwners:
-    """The `kv.key_access.Owners` of a state. `read` executes a read on it, or returns None if there is no state."""
+    """The `kv.key_access.Owners` of a state, for requests in `database`.
 
-    def __init__(self, read: Callable[[Read], Reply]) -> None:
+    `read` executes a read on the state, or returns None if there is none.
+    """
+
+    def __init__(self, read: Callable[[Read], Reply], database: int) -> None:
         self._read = read
+        self._database = database
 
-    def queue_of(self, task_id: bytes) -> bytes | None:
+    def queue_of(self, task_id: bytes, fence: int | None) -> bytes | None:
         """Return the queue of a task, or None if this node does not know the task."""
-        found = self._read(TaskQueue(task_id))
+        found = self._read(TaskQueue(self._database, task_id, fence))
         return found if isinstance(found, bytes) else None
 
     def queues_of(self, profile_id: bytes) -> list[bytes] | None:

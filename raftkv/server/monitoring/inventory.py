@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.kv.command import Read
-from raftkv.kv.coordination import locks, tasks
+from raftkv.kv.coordination import locks, task_namespaces, tasks
 from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.keyspace import Keyspace
@@ -53,14 +53,15 @@ class LockSummary(Struct, frozen=True):
 
 
 class QueueSummary(Struct, frozen=True):
-    """A queue, with the number of its tasks in each of `TASK_STATES`."""
+    """A queue, with the number of its tasks in each of `TASK_STATES`. Shared tasks count in database 0."""
 
     name: str
     tasks: list[int]
+    database: int
 
 
 class Coordination(Struct, frozen=True):
-    """The totals of all locks and queues, the locks with the most waiters, and the first queues by name."""
+    """The totals of all locks and queues, the locks with the most waiters, and the first queues by database and name."""
 
     held: int
     waiters: int
@@ -92,15 +93,15 @@ class DescribeCoordination(Read, frozen=True, array_like=True, gc=False):
             LockSummary(printable(name), lock.slots, len(lock.holders), lock.waiters, str(lock.last_granted))
             for name, lock in heapq.nlargest(MAX_LISTED, held, key=lambda each: each[1].waiters)
         ]
-        prefix, queue_count, totals = tasks.COUNTS.prefix, 0, [0] * len(TASK_STATES)
+        queue_count, totals = 0, [0] * len(TASK_STATES)
         queues: list[QueueSummary] = []
-        for row, value in keys.ordered_rows(prefix, prefix_end(prefix)):
-            keys.visit()
-            counts = tasks.COUNTS.decode(value)
-            queue_count += 1
-            totals = [total + count for total, count in zip(totals, counts, strict=True)]
-            if len(queues) < MAX_LISTED:
-                queues.append(QueueSummary(printable(row[len(prefix) :]), counts))
+        for database, namespace in enumerate(task_namespaces.OF_DATABASE):
+            for queue, counts in tasks.counts(keys, [namespace] if database else [namespace, task_namespaces.SHARED]):
+                keys.visit()
+                queue_count += 1
+                totals = [total + count for total, count in zip(totals, counts, strict=True)]
+                if len(queues) < MAX_LISTED:
+                    queues.append(QueueSummary(printable(queue), counts, database))
         waiters = sum(lock.waiters for _, lock in held)
         return msgspec.msgpack.encode(Coordination(len(held), waiters, queue_count, totals, listed, queues))
 

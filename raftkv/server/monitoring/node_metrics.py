@@ -188,11 +188,13 @@ def inventory_metrics(inventory: Inventory, *, with_names: bool) -> Iterator[Met
         counts: dict[tuple[str, ...], float] = {}
         for queue in found.queues:
             for state, count in zip(TASK_STATES, queue.tasks, strict=True):
-                counts[queue.name, state] = counts.get((queue.name, state), 0) + count  # escaped names may coincide
+                labels = str(queue.database), queue.name, state
+                counts[labels] = counts.get(labels, 0) + count  # escaped names may coincide
         yield gauge(
             "raftkv_queue_tasks",
             "Tasks in each of the first 100 queues; needs a login once there are users",
             counts,
+            "db",
             "queue",
             "state",
         )

@@ -164,7 +164,7 @@ class Model:
         passed_ms = max(batch.stamp_ms - self.clock_ms, 0)
         self.clock_ms += passed_ms
         self._sessions_ms += min(passed_ms, LIMITS.advance_ms)
-        self.coordination.begin_batch(index, term, passed_ms)
+        self.coordination.begin_batch(index, term, passed_ms, self.version)
         while self._expiries and self._expiries[0][0] < self.clock_ms:
             expires_at_ms, key = heapq.heappop(self._expiries)
             if self._expires_at.get(key) == expires_at_ms:

@@ -10,7 +10,8 @@ those when they learn them, which is before they can use them.
 - A guarded write takes effect only while its token holds the lock, or its read has the expected reply.
 - A changed read gives a task back, without an error.
 - An attempt commits only while its lease lives, with all its writes or none, and a task commits once.
-- No more limited tasks run than their limit, which is the same for all of them.
+- From machine version 9, a task belongs to its database. Earlier ones are seen by all.
+- No more limited tasks of a database run than their limit, which is the same for all of them.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
 """
 
@@ -25,6 +26,7 @@ from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.expect import Expect
 from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash
 from raftkv.kv.commands.hashes import GetField
+from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.leases import GrantLease, RenewLeases, RevokeLease
 from raftkv.kv.commands.local_wait import LocalWait
 from raftkv.kv.commands.locks import AcquireLock, CheckLock, ReleaseLock
@@ -36,8 +38,12 @@ from raftkv.kv.commands.task_completion import CompleteTask
 from raftkv.kv.commands.task_profiles import BlockingTake, ServeTasks
 from raftkv.kv.commands.tasks import BlockingClaim, EnqueueTask, FailTask, FailTaskWithDelay, HeldTasks, PostponeTask
 from raftkv.kv.commands.transactions import Transaction
+from raftkv.kv.databases import DATABASES
 from raftkv.kv.fingerprint import READ_CONFLICT, fingerprint
 from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.kv.versions import FIRST_VERSION
+from raftkv.kv.versions.rules import RULES
+from raftkv.sim.checkers.model_databases import flattened
 from raftkv.sim.trace import Violation
 
 SESSION_PREFIX: Final = b"coordina"
@@ -105,6 +111,9 @@ class Task:
     """The log index at which it committed."""
     result: bytes = b""
     limit: int = 0
+    arguments: bytes = b""
+    database: int | None = None
+    """None if all databases share it."""
 
 
 @dataclass
@@ -138,7 +147,8 @@ class CoordinationModel:
         self.all_leases: dict[int, Lease] = {}
         self.requests: dict[int, LockRequest] = {}
         """The lock requests whose tokens are known, by token."""
-        self.tasks: dict[bytes, Task] = {}
+        self.tasks: dict[tuple[bytes, int | None], Task] = {}
+        """By id and database."""
         self.schedules: dict[bytes, Schedule] = {}
         self.revision = 1
         self.trimmed_at = 0
@@ -159,14 +169,15 @@ class CoordinationModel:
         """By lock, all requests that were ever made, in order."""
         self._expected: dict[tuple[bytes, int], _Expected] = {}
         self._index = self._term = self._served_ms = self._clock_ms = 0
+        self._rules = RULES[FIRST_VERSION]
 
     # Applying the log
 
-    def begin_batch(self, index: int, term: int, passed_ms: int) -> None:
+    def begin_batch(self, index: int, term: int, passed_ms: int, version: int) -> None:
         """Expire leases before the commands of a batch, which advances the log's clock by `passed_ms`."""
         if term == self._term:
             self._served_ms += min(passed_ms, _MAX_STEP_MS)
-        self._index, self._term = index, term
+        self._index, self._term, self._rules = index, term, RULES[version]
         self._clock_ms += passed_ms
         self._feed_left_ms -= passed_ms
         if self._feed_left_ms <= 0:
@@ -195,7 +206,8 @@ class CoordinationModel:
             expected = self._apply(command, others)
         self._expected[once.session, once.sequence] = expected
 
-    def _apply(self, command: Read | Write, others: Apply) -> _Expected:
+    def _apply(self, logged: Read | Write, others: Apply) -> _Expected:
+        command, database = flattened(logged)
         match command:
             case GrantLease(ttl_ms=ttl_ms):
                 lease = Lease(len(self.all_leases) + 1, ttl_ms, self._served_ms + ttl_ms, self._term)
@@ -221,9 +233,8 @@ class CoordinationModel:
                 return _Expected("schedules", self._declare({each.schedule for each in command.declarations}))
             case EnqueueTask(schedule=bytes(name)) if not self._fire(name, command):
                 return _Expected("schedules", 0)
-            case EnqueueTask(id=task_id):
-                self.tasks[task_id] = Task(limit=limit.most if (limit := command.limit()) else 0)
-                return _Expected("tasks", 1)
+            case EnqueueTask():
+                return _Expected("task database", self._enqueue(command, database))
             case CompleteTask() | FailTask() | FailTaskWithDelay() | PostponeTask():
                 return self._end_attempt(command, others)
             case TrackHash():
@@ -235,6 +246,24 @@ class CoordinationModel:
             case Transaction():
                 return self._guarded(command.members(), others)
         raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
+
+    def _enqueue(self, command: EnqueueTask, database: int) -> int:
+        if (command.id, None) in self.tasks:
+            return 0
+        limit, owner = command.limit(), database if self._rules.separates_tasks else None
+        if any((command.id, other) in self.tasks for other in range(DATABASES)):
+            self._hits["task-database"] += 1
+        self.tasks[command.id, owner] = Task(
+            limit=limit.most if limit else 0, arguments=command.arguments, database=owner
+        )
+        return 1
+
+    def task(self, task_id: bytes, database: int) -> Task:
+        """Return the task that `database` has under `task_id`."""
+        task = self.tasks.get((task_id, database)) or self.tasks.get((task_id, None))
+        if task is None:
+            raise Violation("task database", f"database {database} sees {task_id!r}, which is not its task")
+        return task
 
     def _fire(self, name: bytes, command: EnqueueTask) -> bool:
         if name not in self.schedules:
@@ -337,13 +366,16 @@ class CoordinationModel:
         self, command: CompleteTask | FailTask | FailTaskWithDelay | PostponeTask, others: Apply
     ) -> _Expected:
         """The expected reply is whether the task is done, unless the fence is stale."""
-        task = self.tasks[command.id]
+        [task] = [
+            each for (name, _), each in self.tasks.items() if name == command.id and command.fence in each.attempts
+        ]
         if task.attempts[command.fence] not in self.leases:
             self._hits["stale-fence"] += 1
             return _Expected("stale fence", "TASKLOST")
         if task.done is not None or sum(lease in self.leases for lease in task.attempts.values()) > 1:
             raise Violation("task commits once", f"{command.id!r} has a second attempt at entry {self._index}: {task}")
-        running = [each for each in self.tasks.values() if each.limit and self.leases.keys() & each.attempts.values()]
+        rivals = (each for each in self.tasks.values() if each.limit and each.database in (None, task.database))
+        running = [each for each in rivals if self.leases.keys() & each.attempts.values()]
         if len(running) > task.limit > 0:
             raise Violation("task limit", f"too many limited tasks run at entry {self._index}: {running}")
         task.attempts[command.fence] = 0
@@ -362,10 +394,10 @@ class CoordinationModel:
         if len(task.attempts) > 1:
             self._hits["task-requeued"] += 1
         for member in members:
-            if isinstance(member, (EnqueueTask, RegistryPut)):
+            if isinstance(unwrapped(member), (EnqueueTask, RegistryPut)):
                 self._apply(member, others)
             else:
-                others(member)
+                others(flattened(member)[0])
         return _Expected("stale fence", True)
 
     # Checking what clients see
@@ -411,9 +443,14 @@ class CoordinationModel:
         if lease.expired_us is not None and lease.expired_us < lease.promised_us:
             raise Violation("lease lasts its TTL", f"{lease} expired {lease.promised_us - lease.expired_us} µs early")
 
-    def claimed(self, task_id: bytes, fence: int, lease_id: int) -> None:
-        """Record an attempt that a worker has received."""
-        if self.tasks[task_id].attempts.setdefault(fence, lease_id) != lease_id:
+    def claimed(self, task_id: bytes, arguments: bytes, fence: int, lease_id: int, database: int) -> None:
+        """Record an attempt that a worker of `database` has received."""
+        task = self.task(task_id, database)
+        if arguments != task.arguments:
+            raise Violation("task database", f"a worker of database {database} gets {task_id!r} with {arguments!r}")
+        if task.database is None and self._rules.separates_tasks:
+            self._hits["task-shared"] += 1
+        if task.attempts.setdefault(fence, lease_id) != lease_id:
             raise Violation("stale fence", f"fence {fence} of {task_id!r} is given out again")
 
     def events_after(self, revision: int, prefix: bytes) -> list[Event]:

@@ -8,7 +8,8 @@ from msgspec import structs
 
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.generic import Delete
-from raftkv.kv.commands.in_database import ReadIn, WriteIn
+from raftkv.kv.commands.in_database import BlockingIn, ReadIn, WriteIn
+from raftkv.kv.commands.tasks import EnqueueTask
 
 
 def qualified(key: bytes, database: int) -> bytes:
@@ -24,12 +25,12 @@ def split(name: bytes) -> tuple[bytes, int]:
 
 def flattened(logged: Read | Write) -> tuple[Read | Write, int]:
     """Return the command inside `logged` with the model's name for its key, and its database."""
-    if not isinstance(logged, ReadIn | WriteIn):
+    if not isinstance(logged, ReadIn | WriteIn | BlockingIn):
         return logged, 0
     command: Any = logged.command
     if isinstance(command, Delete):  # its last key is a tag
         key, tag = command.keys
         command = Delete((qualified(key, logged.database), tag))
-    elif hasattr(command, "key"):
+    elif hasattr(command, "key") and not isinstance(command, EnqueueTask):  # its key is that of a limit
         command = structs.replace(command, key=qualified(command.key, logged.database))
     return command, logged.database

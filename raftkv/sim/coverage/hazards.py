@@ -278,6 +278,8 @@ _TABLE: Final = (
     (240, "script-record-fits", "script's calls are replayed on another state", "a dry run sees a wrong state"),
     (241, "changed-read", "transaction commits on a changed read", "a guard finds that its read has changed"),
     (242, "task-rerun", "conflict fails a task", "the commit of a task meets a conflict"),
+    (250, "task-database", "databases share a task", "two databases have tasks with one id"),
+    (251, "task-shared", "upgrade strands a task", "a task from before machine version 9 is claimed after it"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

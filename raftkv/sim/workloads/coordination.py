@@ -5,7 +5,7 @@ checks what must eventually happen:
 
 - No node keeps a client parked once it has applied what the client waits for, whether from the log or a snapshot.
 - Once the cluster has recovered, abandoned leases end although no client sends anything.
-- Every task commits, the counter that tasks raise equals their number, and every watcher receives the last event.
+- Every task commits, the counters that tasks raise add up to their number, and every watcher receives the last event.
 """
 
 from __future__ import annotations
@@ -18,14 +18,21 @@ from typing import Final
 from raftkv.kv.commands.leases import LeaseTtl
 from raftkv.kv.commands.registry import RegistryRange
 from raftkv.sim.checkers.invariants import ClusterChecker
+from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Trace, Violation
-from raftkv.sim.workloads.coordination_programs import MAX_TTL_MS, TASK_COUNTER, WATCHED, Programs, Spawn
+from raftkv.sim.workloads.coordination_programs import (
+    MAX_TTL_MS,
+    TASK_COUNTER,
+    TASK_DATABASES,
+    WATCHED,
+    Programs,
+    Spawn,
+)
 from raftkv.sim.workloads.processes import Call, Process, Processes, Program, Thread
 
 HOLDERS: Final = 3
-WORKERS: Final = 2
 
 _FAULT_US: Final = (100_000, 600_000)
 _PAUSE_US: Final = (100_000, 2_000 * MAX_TTL_MS)
@@ -54,7 +61,7 @@ class Coordination:
         self._rng = rng
         self._programs = programs = Programs(self._model, lambda: schedule.now_us, rng)
         self._consumers: dict[str, _Main] = {
-            **{f"worker{number}": programs.worker for number in range(WORKERS)},
+            **{f"worker{database}": partial(programs.worker, database) for database in TASK_DATABASES},
             **{f"watcher{number}": partial(programs.watcher, prefix) for number, prefix in enumerate(WATCHED)},
         }
         self._everyone: dict[str, _Main] = {
@@ -161,8 +168,8 @@ class Coordination:
     def _await_expiry(self) -> None:
         self._await("leases end", _EXPIRY_TIMEOUT_MS, lambda: list(self._model.leases.values()))
 
-    def _unfinished_tasks(self) -> list[bytes]:
-        return [task_id for task_id, task in self._model.tasks.items() if task.done is None]
+    def _unfinished_tasks(self) -> list[tuple[bytes, int | None]]:
+        return [name for name, task in self._model.tasks.items() if task.done is None]
 
     def _undelivered(self) -> list[bytes]:
         return [prefix for prefix, since in self._programs.cursors.items() if self._model.events_after(since, prefix)]
@@ -175,9 +182,10 @@ class Coordination:
             self._schedule.run_until(self._schedule.now_us + _INSPECTION_US)
 
     def check(self, nodes: Sequence[SimNode]) -> None:
-        """Compare the converged `nodes` with the model, and the counter with the number of tasks."""
+        """Compare the converged `nodes` with the model, and the counters with the number of tasks."""
         model = self._model
-        count, done = int(self._checker.model.string(TASK_COUNTER) or 0), len(model.tasks)
+        counters = (self._checker.model.string(qualified(TASK_COUNTER, each)) for each in TASK_DATABASES)
+        count, done = sum(int(counter or 0) for counter in counters), len(model.tasks)
         if count != done - len(self._unfinished_tasks()):
             raise Violation("task commits once", f"{done} tasks have raised the counter to {count}")
         registry = [model.revision, 0, [entry for _, entry in sorted(model.keys.items())]]

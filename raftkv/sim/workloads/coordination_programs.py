@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import random
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from raftkv.kv.fingerprint import fingerprint
@@ -18,6 +19,8 @@ from raftkv.sim.trace import Violation
 from raftkv.sim.workloads.processes import Call, Program
 
 TASK_COUNTER: Final = b"tasks done"
+TASK_DATABASES: Final = (0, 1)
+"""Each has one worker, and its own counter."""
 WATCHED: Final = (b"", b"members/", b"settings/a")
 """One prefix for each watcher."""
 
@@ -28,7 +31,7 @@ _THINK_US: Final = (1_000, 120_000)
 _RETRY_US: Final = (5_000, 100_000)
 _TRANSIENT: Final = {"CLUSTERDOWN", "OVERLOADED", "UNCERTAIN"}
 _NO_SUCH_LEASE: Final = 1 << 40
-_ENQUEUE: Final = "RAFTKV.TASK.ENQUEUE {} queue count arguments RETRIES 1000000 BACKOFF 2"
+_ENQUEUE: Final = "RAFTKV.TASK.ENQUEUE {} queue count database{} RETRIES 1000000 BACKOFF 2"
 
 Spawn = Callable[[Program[None]], None]
 """Starts another thread in the calling process."""
@@ -65,7 +68,10 @@ def _is_error(reply: Reply, code: str) -> bool:
 class _Session:
     """A client session, in which each write is retried until it has a reply."""
 
-    def __init__(self, number: int, model: CoordinationModel, ask: Callable[[Call], Program[Any]]) -> None:
+    def __init__(
+        self, number: int, model: CoordinationModel, ask: Callable[[Call], Program[Any]], database: int
+    ) -> None:
+        self.database = database
         self._id = SESSION_PREFIX + number.to_bytes(8)
         self._model = model
         self._ask = ask
@@ -74,11 +80,11 @@ class _Session:
     def write(self, request: list[bytes], fallback: list[bytes] | None = None) -> Program[Any]:
         """Apply `request` once, or `fallback` if the cluster's version is too old for it. Return the checked reply."""
         if not self._sequence:
-            yield from self._ask(Call(_words(f"RAFTKV.SESSION {self._id.hex()}")))
+            yield from self._ask(Call(_words(f"RAFTKV.SESSION {self._id.hex()}"), database=self.database))
         while True:
             self._sequence += 1
             once = _words(f"RAFTKV.ONCE {self._id.hex()} {self._sequence} {self._sequence - 1}")
-            reply = yield from self._ask(Call(once + request))
+            reply = yield from self._ask(Call(once + request, database=self.database))
             self._model.check_write(self._id, self._sequence, request, reply)
             if not _needs_upgrade(reply):
                 return reply
@@ -99,8 +105,8 @@ class Programs:
         self._rng = rng
         self._numbers: Iterator[int] = itertools.count(1)
 
-    def _session(self) -> _Session:
-        return _Session(next(self._numbers), self._model, self._ask)
+    def _session(self, database: int = 0) -> _Session:
+        return _Session(next(self._numbers), self._model, self._ask, database)
 
     def _think(self) -> int:
         return self._rng.randint(*_THINK_US)
@@ -108,7 +114,7 @@ class Programs:
     def _ask(self, call: Call) -> Program[Any]:
         """Repeat `call` until it has a reply. In a session, a refusal of the version is one: it uses up the number."""
         while True:
-            reply = yield Call(call.arguments, call.blocks, call.ready)
+            reply = yield Call(call.arguments, call.blocks, call.ready, database=call.database)
             if not _is_transient(reply) or (call.arguments[0] == b"RAFTKV.ONCE" and _needs_upgrade(reply)):
                 return reply
             yield self._rng.randint(*_RETRY_US)
@@ -264,16 +270,17 @@ class Programs:
     # Tasks
 
     def producer(self, spawn: Spawn) -> Program[None]:
-        """Enqueue tasks, and wait for the results of some."""
-        session, rng = self._session(), self._rng
+        """Enqueue tasks, some with the same id in two databases, and wait for the results of some."""
+        sessions, rng = [self._session(database) for database in TASK_DATABASES], self._rng
         while True:
             yield 4 * self._think()
             task_id = f"task{next(self._numbers)}"
             options = f" PRIORITY {rng.randint(0, 1)} DELAY {rng.choice((0, 0, 200))}"
             options += " LIMIT 1" if task_id.endswith(("1", "2")) else ""
-            yield from session.write(_words(_ENQUEUE.format(task_id) + options))
-            if rng.random() < 0.2:
-                yield from self._wait_for_task(task_id)
+            for session in rng.sample(sessions, rng.choice((1, 1, 1, 2))):
+                yield from session.write(_words(_ENQUEUE.format(task_id, session.database) + options))
+                if rng.random() < 0.2:
+                    yield from self._wait_for_task(task_id, session.database)
 
     def scheduler(self, spawn: Spawn) -> Program[None]:
         """Declare either of two schedules, as in a deployment, and fire times that may have been fired before."""
@@ -281,50 +288,51 @@ class Programs:
         while True:
             schedule, number = rng.choice(("old", "new")), next(self._numbers)
             options = f" AT {rng.randint(1, number)} CRON {schedule}{rng.choice(('', ' MISSED'))}"
-            yield from session.write(_words(_ENQUEUE.format(f"task{number}") + options))
+            yield from session.write(_words(_ENQUEUE.format(f"task{number}", 0) + options))
             yield from session.write([b"RAFTKV.TASK.DECLARE", b"", *_words(f"queue count {schedule}")])
             yield 4 * self._think()
 
-    def _wait_for_task(self, task_id: str) -> Program[None]:
+    def _wait_for_task(self, task_id: str, database: int) -> Program[None]:
         """Without the task's number, a lagging node may not know the task. Any node may have forgotten it."""
-        task = self._model.tasks[task_id.encode()]
-        reply = yield from self._ask(Call(_words(f"RAFTKV.TASK.WAIT {task_id} 0 0"), True, lambda: task.done))
+        task = self._model.task(task_id.encode(), database)
+        wait = Call(_words(f"RAFTKV.TASK.WAIT {task_id} 0 0"), True, lambda: task.done, database=database)
+        reply = yield from self._ask(wait)
         if not (reply[b"result"] == task.result if isinstance(reply, dict) else _is_error(reply, "NOTASK")):
             raise Violation("task commits once", f"the wait for {task_id} is answered {reply!r}; the log says {task}")
 
-    def worker(self, spawn: Spawn) -> Program[None]:
+    def worker(self, database: int, spawn: Spawn) -> Program[None]:
         """Claim and run tasks. After a claim with an unknown outcome, run what the lease holds, and leave."""
-        session = self._session()
+        session, call = self._session(database), partial(Call, database=database)
         lease = yield from self._lease(session, spawn)
         uncertain = False
-        profile = (yield Call(_words(f"RAFTKV.TASK.SERVE {lease} 1 queue count"))) if lease % 2 else None
+        profile = (yield call(_words(f"RAFTKV.TASK.SERVE {lease} 1 queue count"))) if lease % 2 else None
         verb, wanted = ("BTAKE", profile.decode()) if isinstance(profile, bytes) else ("BCLAIM", "1 queue count")
         while not uncertain:
             count = self._rng.randint(1, 3)
-            reply: Any = yield Call(_words(f"RAFTKV.TASK.{verb} 0 {lease} {count} {wanted}"), True)
+            reply: Any = yield call(_words(f"RAFTKV.TASK.{verb} 0 {lease} {count} {wanted}"), True)
             if uncertain := _is_transient(reply):
-                reply = yield from self._ask(Call(_words(f"RAFTKV.TASK.HELD {lease} 0")))
+                reply = yield from self._ask(call(_words(f"RAFTKV.TASK.HELD {lease} 0")))
             if _is_error(reply, "NOLEASE") and lease not in self._model.leases:
                 return
             if isinstance(reply, Failure) or reply == NO_ARRAY:
                 raise Violation("leases", f"a claim under lease {lease} is answered {reply!r}")
+            for task_id, fence, _, _, arguments, *_ in reply:
+                self._model.claimed(task_id, arguments, fence, lease, database)
             for task_id, fence, *_ in reply:
-                self._model.claimed(task_id, fence, lease)
-            for task_id, fence, *_ in reply:
-                first = min(self._model.tasks[task_id].attempts)
+                first = min(self._model.task(task_id, database).attempts)
                 if first < fence and self._rng.random() < 0.3:  # a report of an earlier attempt arrives late
                     yield from self._report(session, [task_id, b"%d" % first], lease)
-                guards = [self._read_dict()] if self._rng.random() < 0.3 else []
+                guards = [self._read_dict()] if not database and self._rng.random() < 0.5 else []
                 yield self._think() * self._rng.choice((1, 1, 4))
                 yield from self._report(session, [task_id, b"%d" % fence], lease, *guards)
         yield from self._leave(session, lease)
 
     def _report(self, session: _Session, attempt: list[bytes], lease: int, *guards: list[bytes]) -> Program[None]:
         """End an attempt. A missing member can hold the cluster at version 2, which knows only plain failures."""
-        request = self._outcome(attempt, lease, *guards)
+        request = self._outcome(attempt, lease, session.database, *guards)
         yield from session.write(request, fallback=[b"RAFTKV.TASK.FAIL", *attempt, b"error"])
 
-    def _outcome(self, attempt: list[bytes], lease: int, *guards: list[bytes]) -> list[bytes]:
+    def _outcome(self, attempt: list[bytes], lease: int, database: int, *guards: list[bytes]) -> list[bytes]:
         """Draw how an attempt ends. Whenever it commits, it raises the counter."""
         choice = self._rng.random()
         if choice < 0.02:
@@ -333,7 +341,7 @@ class Programs:
             return [b"RAFTKV.TASK.FAIL", *attempt, b"error", *self._rng.choice(([], [b"CRASHED"], [b"DELAY", b"20"]))]
         writes = [[b"INCR", TASK_COUNTER], *guards]
         if choice < 0.25:
-            writes.append(_words(_ENQUEUE.format(f"task{next(self._numbers)}")))
+            writes.append(_words(_ENQUEUE.format(f"task{next(self._numbers)}", database)))
         elif choice < 0.5:
             writes.append(_words(f"RAFTKV.REGISTRY.PUT members/{lease}/busy yes LEASE {lease}"))
         if self._rng.random() < 0.1:

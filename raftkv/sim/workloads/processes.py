@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias, TypeVar
 
-from raftkv.kv.replies import Failure, Pushes, Reply
+from raftkv.kv.replies import OK, Failure, Pushes, Reply
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Trace
@@ -32,13 +32,14 @@ _MOVING: Final = 0.1
 class Call:
     """A request. If it `blocks`, `ready` may return the log index from which a node must not keep it waiting.
 
-    `on_push` takes each message that the node pushes before the reply.
+    `on_push` takes each message that the node pushes before the reply. The connection selects `database` first.
     """
 
     arguments: list[bytes]
     blocks: bool = False
     ready: Callable[[], int | None] = lambda: None
     on_push: Callable[[Sequence[Reply]], None] | None = None
+    database: int = 0
 
 
 _Result = TypeVar("_Result")
@@ -53,6 +54,9 @@ class Thread:
     program: Program[None]
     node: SimNode | None = None
     connection: int = 0
+    database: int = 0
+    selects: bool = False
+    """Whether the next reply is that of a SELECT."""
     call: Call | None = None
     machine: object = None
     """The node's state machine when the call was sent. A snapshot replaces it."""
@@ -134,13 +138,15 @@ class Processes:
         if not (call.blocks and self.patient):
             patience_us = self._rng.randint(*(_WAIT_PATIENCE_US if call.blocks else _PATIENCE_US))
             self._schedule.after(patience_us, lambda: self._disconnect(thread) if thread.call is call else None)
-        node.submit(thread.connection, [call.arguments])
+        thread.selects, thread.database = thread.database != call.database, call.database
+        select = [[b"SELECT", b"%d" % call.database]] if thread.selects else []
+        node.submit(thread.connection, [*select, call.arguments])
 
     def _connect(self, thread: Thread) -> SimNode | None:
         running = [node for node in self.nodes if node.serves]
         if running:
             self._connections += 1
-            thread.node, thread.connection = self._rng.choice(running), self._connections
+            thread.node, thread.connection, thread.database = self._rng.choice(running), self._connections, 0
             self.connected[thread.connection] = thread
             thread.node.open_client(thread.connection)
         return thread.node
@@ -163,6 +169,11 @@ class Processes:
         thread = self.connected.get(connection)
         if thread is None:
             return
+        if replies and thread.selects:
+            if replies[0] != OK:
+                self._disconnect(thread, closed=close)
+                return
+            thread.selects, replies = False, replies[1:]
         while replies and isinstance(pushes := replies[0], Pushes) and thread.call and thread.call.on_push:
             self._trace.note(thread.process.name, "is pushed", f"{node.name}:", str(pushes.messages)[:100])
             self.on_reply(thread, node)

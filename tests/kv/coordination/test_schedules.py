@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.kv.coordination import rows, schedules
+from raftkv.kv.coordination import schedules, task_namespaces
 from raftkv.kv.coordination.schedules import ABANDONED_AFTER_MS, REMOVED_AFTER_MS
 from tests.kv.coordination.steps import serve
 from tests.kv.driver import Driver, rows_of
@@ -17,7 +17,8 @@ def declare(driver, queue, name, schedule="", after=b""):
 
 
 def recorded(driver):
-    return [row for row, _ in rows_of(driver.store) if row.startswith((rows.TASK_SCHEDULES, rows.SCHEDULE_USES))]
+    own = task_namespaces.OF_DATABASE[0]
+    return [row for row, _ in rows_of(driver.store) if row.startswith((own.schedules, own.schedule_uses))]
 
 
 def test_a_schedule_that_still_fires_is_not_forgotten():

@@ -68,6 +68,7 @@ def test_a_take_is_a_claim_and_limits_hold_whatever_happens(seed):
     taking.run(f"RAFTKV.LEASE.REVOKE {lease}")
     serve(taking, 1000)
     assert list(taking.store.scan(rows.ORDERED + b"I", rows.ORDERED + b"Z")) == []
+    assert list(taking.store.scan(rows.TASK_DATABASES, rows.prefix_end(rows.TASK_DATABASES))) == []
 
 
 def test_a_take_reads_as_many_rows_with_many_busy_lanes_as_with_two(monkeypatch):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.kv.coordination import rows, tasks
+from raftkv.kv.coordination import rows, task_namespaces, tasks
 from raftkv.kv.replies import OK
 from tests.kv.coordination.steps import claim, enqueue, serve, write
 from tests.kv.driver import Driver
@@ -51,8 +51,7 @@ def test_a_result_commits_once_with_its_writes_and_is_forgotten_with_its_id(driv
     assert driver.run(complete).code == "TASKLOST"
     assert (driver.run("GET n"), show(driver, "a", "result"), enqueue(driver, "a")) == (b"1", b"42", 0)
     serve(driver, 2000)
-    assert list(driver.store.scan(rows.ORDERED + b"I", rows.ORDERED + b"Z")) == []
-    assert list(driver.store.scan(rows.TASK_ARGUMENTS, rows.ORDERED + b"B")) == []
+    assert list(driver.store.scan(rows.TASK_DATABASES, rows.prefix_end(rows.TASK_DATABASES))) == []
     assert enqueue(driver, "a") == 1
 
 
@@ -186,7 +185,8 @@ def test_a_claim_seeks_past_the_tasks_taken_before(driver, monkeypatch):
     """Its scans start behind their tombstones, and read no backlog."""
     driver.write(*[f"RAFTKV.TASK.ENQUEUE {each} q f x" for each in range(200)])
     claim(driver, count=100)
-    [(head, _)] = driver.store.scan(rows.TASK_ORDER, rows.prefix_end(rows.TASK_ORDER), limit=1)
+    order = task_namespaces.OF_DATABASE[0].order
+    [(head, _)] = driver.store.scan(order, rows.prefix_end(order), limit=1)
     scan, starts, seen = driver.store.scan, [], []
 
     def watched(start, end):

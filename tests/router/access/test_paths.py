@@ -233,3 +233,15 @@ def test_events_about_failed_logins_are_limited():
     harness.run("AUTH a b")
     assert events == [0] * 10 + [20]
     assert [entry[b"count"] for entry in harness.run("ACL LOG")[0]] == [31]
+
+
+def test_a_task_is_checked_by_the_queue_that_it_has_in_the_selected_database():
+    """A fence names its attempt in any database, so it is checked by that attempt's queue."""
+    harness = Users()
+    harness.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE t b f x")
+    [[[_, fence, *_]]] = harness.run("RAFTKV.TASK.CLAIM 1 1 1 b f")
+    app = harness.user("app", "+@all ~a")
+    assert harness.codes("SELECT 1", "RAFTKV.TASK.ENQUEUE t a f x", connection=app) == ["ok", "ok"]
+    assert harness.codes("RAFTKV.TASK.SHOW t", connection=app) == ["ok"]
+    foreign = f"RAFTKV.TASK.COMPLETE t {fence} r", f"RAFTKV.TASK.RELEASE t {fence}", "SELECT 0", "RAFTKV.TASK.SHOW t"
+    assert harness.codes(*foreign, connection=app) == ["NOPERM", "NOPERM", "ok", "NOPERM"]

@@ -13,6 +13,7 @@ from tests.sim.scenarios import COMPACTING, SWARM
 QUIET = replace(SWARM, coordination=True, load=replace(SWARM.load, clients=1, think_us=(100_000, 400_000)))
 """Only holders, watchers and workers fail."""
 FAILOVERS = replace(QUIET, rates=Rates(kill=1_500, transfer=700, pause=1_500))
+UPGRADE = replace(QUIET, outdated=(0,), fault_phase_ms=1_500)
 SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500))
 
 
@@ -21,11 +22,12 @@ SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500
     ("swarm", "hazards"),
     [
         (QUIET, {"lease-lasts-ttl", "stale-token", "fair-lock", "stale-fence", "task-requeued", "task-atomic"}),
-        (QUIET, {"changed-read", "task-rerun"}),
+        (QUIET, {"changed-read", "task-rerun", "task-database"}),
         (FAILOVERS, {"lease-ends", "watch-no-gap"}),
         (SNAPSHOTS, {"wake-after-snapshot"}),
+        (UPGRADE, {"task-shared"}),
     ],
-    ids=["client faults", "conflicts", "failovers", "snapshots"],
+    ids=["client faults", "conflicts", "failovers", "snapshots", "upgrade"],
 )
 @pytest.mark.sample(1)
 def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
@@ -36,15 +38,6 @@ def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
         if hazards <= set(hits):
             return
     pytest.fail(f"no seed reached {hazards - set(hits)}")
-
-
-@pytest.mark.long
-def test_the_programs_start_working_when_an_upgrade_completes():
-    """Until then their commands are refused, inside and outside sessions."""
-    cluster = Cluster(1, Run(swarm=replace(QUIET, outdated=(0,), fault_phase_ms=500), whole_trace=True))
-    assert isinstance(simulate(cluster), PassedSeed)
-    assert "needs machine version 2" in cluster.trace.text()
-    assert cluster.checker.model.coordination.tasks
 
 
 @pytest.mark.long

@@ -209,7 +209,7 @@ function showCoordination({ status, coordination: totals, task_states: states },
   fillTable(
     "queues",
     { Name: "name", ...Object.fromEntries(states.map((state) => [capitalized(state), "number"])) },
-    queues.map((queue) => [queue.name, ...queue.tasks.map(count)]),
+    queues.map((queue) => [queue.name + (queue.database ? ` (database ${queue.database})` : ""), ...queue.tasks.map(count)]),
     missing ?? "There are no tasks.",
   );
 }
