@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftkv.errors import InvalidRequest
 from raftkv.kv.coordination import hash_feeds, timers
-from raftkv.kv.coordination.rows import CLOCKS, HOME_TABLES, TIMERS
+from raftkv.kv.coordination.rows import CLOCKS, HOME_TABLES, HOME_TABLES_OF_VERSION_8, TIMERS
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.encoding import CLIENT_SESSIONS, FOUNDING_ROW, NODE_SESSIONS
 from raftkv.kv.founding import founding_id
@@ -43,6 +43,7 @@ def _leave_parent(changes: ShardedChanges) -> None:
         with changes.selected(database):
             changes.clear_selected()
     sessions = (NODE_SESSIONS.sessions, NODE_SESSIONS.replies, CLIENT_SESSIONS.sessions, CLIENT_SESSIONS.replies)
-    changes.drop_tables((*HOME_TABLES, TIMERS, *sessions))
+    tables = HOME_TABLES if changes.rules.separates_tasks else HOME_TABLES_OF_VERSION_8
+    changes.drop_tables((*tables, TIMERS, *sessions))
     changes.put_row(CLOCKS, None)
     hash_feeds.schedule_again(changes)
