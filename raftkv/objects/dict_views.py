@@ -1,20 +1,20 @@
 """What `keys`, `values` and `items` of a `ReplicatedDict` return: one moment, and the same objects in every loop.
 
-Only iteration gives values to the program. Printing, comparing and searching have no effect on later writes.
+Only iteration gives values to the program, and raises `Undecodable`. Printing, comparing and searching have no effect on
+later writes.
 """
 
 from __future__ import annotations
 
-from abc import abstractmethod
-from collections.abc import Collection, ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
+from collections.abc import ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
 from functools import cached_property
 from itertools import chain
 from typing import Any
 
 from raftkv.objects.base import BlockingObject, run_blocking
+from raftkv.objects.dict_items import DictValues
 from raftkv.objects.dict_keys import keys_of, sought_field
 from raftkv.objects.dict_scan import Page, read_locally, read_whole
-from raftkv.objects.values.json_values import JsonValues
 
 
 class _Pairs:
@@ -37,13 +37,7 @@ _Part = list[Any] | _Pairs
 class Viewed(BlockingObject):
     """What a view needs of its dict."""
 
-    _json: JsonValues[Any]
-
-    @abstractmethod
-    def _decode_all(self, fields: Page, *, peek: bool = False) -> tuple[dict[Any, Any], dict[Any, bytes]]: ...
-
-    @abstractmethod
-    def _warn_of(self, left_out: Collection[Any]) -> None: ...
+    _json: DictValues[Any]
 
 
 class _View:
@@ -56,20 +50,16 @@ class _View:
         self._pages: list[Page | _Part] = [*pages]
         """The first loop replaces each page with its elements, so that the data is not held twice."""
 
-    def _decode(self, page: Page, peek: bool) -> tuple[_Part, Collection[Any]]:
-        """Return the elements of `page`, and the keys of the items that are left out with a warning."""
+    def _decode(self, page: Page, peek: bool) -> _Part:
+        """Return the elements of `page`. With `peek`, a value that does not fit becomes a placeholder."""
         raise NotImplementedError
 
     def _parts(self, *, peek: bool) -> list[_Part]:
         parts = []
-        left_out: list[Any] = []
         for number, page in enumerate(self._pages):
-            decoded, others = self._decode(page, peek) if isinstance(page, dict) else (page, ())
-            parts.append(decoded)
-            left_out += others
+            parts.append(self._decode(page, peek) if isinstance(page, dict) else page)
             if not peek:
-                self._pages[number] = decoded
-        self._owner._warn_of(left_out)
+                self._pages[number] = parts[-1]
         return parts
 
     @cached_property
@@ -126,15 +116,13 @@ class Keys(_View, KeysView[Any]):
 
 
 class Values(_View, ValuesView[Any]):
-    """The values. Only their order relates them to the keys, so none is left out."""
+    """The values."""
 
-    def _decode(self, page: Page, peek: bool) -> tuple[_Part, Collection[Any]]:
+    def _decode(self, page: Page, peek: bool) -> _Part:
         json = self._owner._json
-        fields = page if all(map(bytes.isascii, page)) else keys_of(page)
-        values = json.read_plain(map(page.__getitem__, fields))
-        if values is None:
-            values = [json.peek(page[field]) if peek else json.read(field, page[field]) for field in fields]
-        return values, ()
+        if all(map(bytes.isascii, page)) and (values := json.read_plain(page.values())) is not None:
+            return values
+        return [*(json.show_all(page) if peek else json.read_all(page)).values()]
 
     def __contains__(self, value: object) -> bool:
         return value in self._current()
@@ -143,13 +131,19 @@ class Values(_View, ValuesView[Any]):
 class Items(_View, ItemsView[Any, Any]):
     """The (key, value) pairs."""
 
-    def _decode(self, page: Page, peek: bool) -> tuple[_Part, Collection[Any]]:
-        items, others = self._owner._decode_all(page, peek=peek)
-        return _Pairs(items), others
+    def __init__(self, owner: Viewed, skip_undecodable: bool) -> None:
+        super().__init__(owner)
+        self._skips = skip_undecodable
+
+    def _decode(self, page: Page, peek: bool) -> _Part:
+        json = self._owner._json
+        if not peek:
+            return _Pairs(json.read_all(page, skip=self._skips))
+        return _Pairs(json.peek_all(page)[0] if self._skips else json.show_all(page))
 
     @cached_property
     def _by_key(self) -> dict[Any, Any]:
-        return dict(iter(self))
+        return dict(self._current())
 
     def __contains__(self, item: object) -> bool:
         field = sought_field(item[0]) if isinstance(item, tuple) and item else None
@@ -158,8 +152,7 @@ class Items(_View, ItemsView[Any, Any]):
         if "_decoded" in vars(self) or self._fields is None:
             known = self._by_key
         elif field in self._fields:
-            known, others = self._owner._decode_all({field: self._fields[field]}, peek=True)
-            self._owner._warn_of(others)
+            known = self._owner._json.peek_all({field: self._fields[field]})[0]
         else:
             return False
         pairs: Set[object] = known.items()

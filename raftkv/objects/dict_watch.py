@@ -21,15 +21,13 @@ from raftkv.embedded.listener import Listener, check_callback, reporting
 from raftkv.errors import (
     ChangesMissed,
     HistoryCompacted,
-    InvalidRequest,
     RaftkvError,
     Unavailable,
     Uncertain,
     Undecodable,
 )
 from raftkv.events import event_logger
-from raftkv.objects.dict_keys import to_key
-from raftkv.objects.values.json_values import JsonValues
+from raftkv.objects.dict_items import DictValues
 
 Value = TypeVar("Value")
 
@@ -117,7 +115,7 @@ class _DictWatch(Generic[Value]):
     close: Callable[[], None]
     _dismissed = False
 
-    def __init__(self, backend: Any, key: bytes, json: JsonValues[Value], timeout: float | None) -> None:
+    def __init__(self, backend: Any, key: bytes, json: DictValues[Value], timeout: float | None) -> None:
         self._json, self._feed = json, _FeedCursor(key)
         self._held_node = backend.node
         backend = backend.for_own_threads()  # a listener's thread outlasts `dismiss`
@@ -165,17 +163,14 @@ class _DictWatch(Generic[Value]):
 
     def _take(self) -> Change[Value]:
         field, stored = self._items.popleft()
-        try:
-            key = to_key(field)
-        except InvalidRequest as error:
-            raise Undecodable(f"another program changed the field {field!r}, which is no key", field) from error
+        key = self._json.key(field, stored)
         return Change(key, None if stored is None else self._json.read(field, stored), stored is None)
 
 
 class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
     """The iterator that `ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, key: bytes, json: JsonValues[Value], reconnect_timeout: float | None) -> None:
+    def __init__(self, where: Any, key: bytes, json: DictValues[Value], reconnect_timeout: float | None) -> None:
         super().__init__(ThreadBackend(where, "ReplicatedDict"), key, json, reconnect_timeout)
 
     def __next__(self) -> Change[Value]:
@@ -188,7 +183,7 @@ class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
 class AsyncDictWatch(_DictWatch[Value], AsyncWatch[Change[Value]]):
     """The iterator that `raftkv.aio.ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, key: bytes, json: JsonValues[Value], reconnect_timeout: float | None) -> None:
+    def __init__(self, where: Any, key: bytes, json: DictValues[Value], reconnect_timeout: float | None) -> None:
         super().__init__(AsyncBackend(where, "ReplicatedDict"), key, json, reconnect_timeout)
 
     async def __anext__(self) -> Change[Value]:

@@ -51,6 +51,10 @@ def _touch(record, value):
     return value
 
 
+def _same(value):
+    return value
+
+
 def _write_to_dicts(case, node):
     dicts = [raftkv.ReplicatedDict(node, case.name, kind) for kind in case.kinds]
     for number in range(4):
@@ -58,7 +62,7 @@ def _write_to_dicts(case, node):
         data = drawn.data_of(case.records[writer], number)
         dicts[writer][key] = data
         case.written[key] = writer, data
-        duplicate = case.random.choice([lambda value: value, copy.copy, copy.deepcopy])
+        duplicate = case.random.choice([_same, copy.copy, copy.deepcopy])
 
         def touch(value, other=other, duplicate=duplicate):
             return _touch(case.records[other], duplicate(value))
@@ -70,6 +74,8 @@ def _write_to_dicts(case, node):
             elif way == 1:
                 assert items.compare_and_set(key, items[key], touch(items[key]))
             else:
+                unknown = None if duplicate is _same else "keep"
+                items = raftkv.ReplicatedDict(node, case.name, case.kinds[other], unknown_fields=unknown)
                 items[key] = touch(items[key])
         except REFUSALS:
             assert case.edit == "retype" or duplicate is copy.deepcopy, case.name

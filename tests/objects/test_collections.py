@@ -5,13 +5,13 @@ from __future__ import annotations
 import itertools
 import queue
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Any
 
 import pytest
 
 import raftkv
-from raftkv import Node, ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet
+from raftkv import Node, ReplicatedCounter, ReplicatedList, ReplicatedQueue, ReplicatedSet
+from raftkv.objects import base
 
 
 def test_a_counter_loses_nothing(node: Node) -> None:
@@ -138,15 +138,14 @@ def test_a_queue_gives_each_value_to_one(node: Node) -> None:
         jobs.put(wrong)
 
 
-def test_popped_item_that_cannot_be_decoded_is_not_lost(node: Node) -> None:
-    """The error has all of it, however long it is."""
-    stored = b'{"text":"' + b"x" * 1000 + b'"}'
-    node.client.rpush("changed", stored, stored, stored)
-    node.client.hset("grown", "alice", stored)
-    numbers = ReplicatedList(node, "changed", int)
-    jobs, ages = ReplicatedQueue(node, "changed", int), ReplicatedDict(node, "grown", int)
-    for take in (numbers.pop, numbers.popleft, jobs.get, partial(ages.pop, "alice")):
-        with pytest.raises(raftkv.Undecodable) as raised:
-            take()
-        assert raised.value.stored == stored
-    assert node.client.exists("changed", "grown") == 0
+def test_a_true_argument_of_get_waits_without_a_limit(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in `queue.Queue`, although True equals 1."""
+    jobs, waits = ReplicatedQueue(node, "blocking"), []
+
+    async def blpop(client: object, name: str, wait_s: float) -> tuple[str, bytes] | None:
+        waits.append(wait_s)
+        return (name, b"1") if len(waits) == 3 else None
+
+    monkeypatch.setattr(base.BlockingAdapter, "blpop", blpop)
+    assert jobs.get(True) == 1
+    assert min(waits) > 1

@@ -13,6 +13,13 @@ def items(node, request):
     return raftkv.ReplicatedDict(node, request.node.name)
 
 
+@pytest.mark.parametrize("given", [{"a": 1}, {}, ()])
+def test_update_takes_no_ttl_beside_its_items(items, given):
+    with pytest.raises(raftkv.InvalidArguments, match="batch"):
+        items.update(given, ttl=60)
+    assert items == {}
+
+
 def test_only_a_stored_value_gets_the_ttl(items):
     items.update(old=1, ttl=5)
     assert [items.setdefault(key, 2, ttl=600) for key in ("old", "default")] == [1, 2]

@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import uuid
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Annotated, TypedDict
 
@@ -65,7 +66,7 @@ def edited(kind, stored, edit, unknown=None):
     """Return the JSON after `edit`, which changes the value in place or returns a new one."""
     values, data = JsonValues(kind, None, unknown), msgspec.json.encode(stored)
     value = values.decode(data)
-    return msgspec.json.decode(values.encode(edit(value) or value, data))
+    return msgspec.json.decode(values.encode(edit(value) or value, data, derived=True))
 
 
 @pytest.mark.parametrize("kind", [Line, LineStruct, LineModel, LineAttrs, LineDict])
@@ -155,29 +156,40 @@ def _after_a_change(lines):
         lines["a"] = replace(next(changes).value, count=2)
 
 
-async def _with_asyncio(node, name):
-    lines = aio.ReplicatedDict(node, name, Line)
+async def _with_asyncio(node, name, unknown):
+    lines = aio.ReplicatedDict(node, name, Line, unknown_fields=unknown)
     await lines.set("a", replace(await lines.get("a"), count=2))
 
 
-def test_every_way_of_changing_an_item_keeps_its_fields(node):
+def test_modify_and_compare_and_set_keep_the_fields_of_a_copy(node):
+    raw, lines = ReplicatedDict(node, "derived"), ReplicatedDict(node, "derived", Line)
+    raw["a"] = TEA
+    lines.modify("a", lambda one: replace(one, count=2))
+    assert lines.compare_and_set("a", Line("tea", 2), Line("tea", 3))
+    assert raw["a"] == TEA | {"count": 3}
+
+
+@pytest.mark.parametrize("unknown", [None, "keep"])
+def test_every_way_of_assigning_a_copy_is_refused_or_keeps_the_fields(node, unknown):
     """Only a value that is not derived from the item replaces it whole."""
     raw = ReplicatedDict(node, "ways")
     for write in (
-        lambda lines: lines.modify("a", lambda one: replace(one, count=2)),
-        lambda lines: lines.compare_and_set("a", Line("tea"), Line("tea", 2)),
         lambda lines: lines.set("a", replace(lines["a"], count=2), ttl=60),
-        lambda lines: lines.update({key: replace(one, count=2) for key, one in lines.items()}),
-        lambda lines: lines.load({key: replace(one, count=2) for key, one in lines.items()}),
+        lambda lines: lines.update({"a": replace(dict(lines.items())["a"], count=2)}),
+        lambda lines: lines.load({"a": replace(lines.copy()["a"], count=2)}),
         _in_batch,
         _after_a_change,
         lambda lines: lines.set("a", replace(ReplicatedDict(node, lines.name, Line)["a"], count=2)),
-        lambda lines: asyncio.run(_with_asyncio(node, lines.name)),
+        lambda lines: asyncio.run(_with_asyncio(node, lines.name, unknown)),
+        lambda lines: node.client.transact(lambda t: lines.using(t).set("a", replace(lines.using(t)["a"], count=2))),
     ):
+        raw.clear()
         raw["a"] = TEA
         json_values._incomplete.clear()
-        write(ReplicatedDict(node, "ways", Line))
-        assert raw["a"] == TEA | {"count": 2}
+        with nullcontext() if unknown else pytest.raises(raftkv.InvalidRequest, match=r"'note'.*unknown_fields"):
+            write(ReplicatedDict(node, "ways", Line, unknown_fields=unknown))
+        assert raw["a"] == TEA | {"count": 2 if unknown else 1}
+    raw["a"] = TEA | {"count": 2}
     raw["b"] = line("jam")
     lines = ReplicatedDict(node, "ways", Line)
     lines["a"], lines["b"] = lines["b"], lines["a"]
@@ -191,7 +203,9 @@ def test_lists_and_queues_keep_the_fields_of_what_is_put_back(node):
     """An element carries them to another collection too."""
     raw, lines = ReplicatedList(node, "lines"), ReplicatedList(node, "lines", Line)
     raw.extend([TEA, line("oil"), JAM])
-    lines[-1] = replace(lines[2], count=5)
+    with pytest.raises(raftkv.InvalidRequest, match="'note'"):
+        lines[-1] = replace(lines[2], count=5)
+    ReplicatedList(node, "lines", Line, unknown_fields="keep")[-1] = replace(lines[2], count=5)
     lines[0], lines[1] = lines[1], lines[0]
     jobs = ReplicatedQueue(node, "lines", Line)
     for _ in range(3):
@@ -229,15 +243,14 @@ def test_a_changed_copy_never_takes_the_fields_of_a_neighbour():
         edited(set[Row], [[1, "ann"], [2, "bob"]], lambda rows: {Row(row.count - 1) for row in rows if row.count > 1})
 
 
-def test_one_replaced_element_of_a_list_keeps_its_fields(caplog):
-    """That is the default, with one warning. Two at once are ambiguous, and the error says how to go on."""
-    values = JsonValues(list[Line], "one element")
+def test_one_replaced_element_of_a_list_keeps_its_fields():
+    """Two at once are ambiguous, and the error says how to go on."""
+    values = JsonValues(list[Line], "one element", "keep")
     stored = msgspec.json.encode([TEA, JAM])
     for count in (5, 6):
         tea, jam = values.decode(stored)
         stored = values.encode([replace(tea, count=count), jam], stored)
     assert msgspec.json.decode(stored) == [TEA | {"count": 6}, JAM]
-    assert caplog.text.count("unknown_fields_carried_over") == 1
 
     def both(lines):
         return [replace(one, count=9) for one in lines]
@@ -263,20 +276,23 @@ def test_printing_and_comparing_change_no_later_write(node):
 
 @pytest.mark.parametrize("was_read", [False, True])
 @pytest.mark.parametrize("unknown", [None, "keep", "drop"])
-def test_the_program_chooses_what_a_new_value_inherits(node, caplog, unknown, was_read):
-    """Earlier reads matter only if it has not chosen, and then it is warned once."""
+def test_the_program_chooses_what_a_new_value_inherits(node, unknown, was_read):
+    """Earlier reads matter only if it has not chosen, and then the write is refused until the item is deleted."""
     name = f"chosen {unknown} {was_read}"
     raw, lines = ReplicatedDict(node, name), ReplicatedDict(node, name, Line, unknown_fields=unknown).within(20)
     raw.update(dict.fromkeys("abcde", TEA))
     if was_read:
         lines.copy()
+    if unknown is None and was_read:
+        for key in "abcde":
+            with pytest.raises(raftkv.InvalidRequest, match="'note'"):
+                lines[key] = Line("new")
+            del lines[key]
     lines["a"] = new = Line("new")
     lines.update(b=new, c=new)
     lines.load({"d": new})
     asyncio.run(aio.ReplicatedDict(node, name, Line, unknown_fields=unknown).set("e", new))
-    unasked = unknown is None and was_read
-    assert raw == dict.fromkeys("abcde", line("new", note="green") if unasked or unknown == "keep" else line("new"))
-    assert caplog.text.count("unknown_fields_carried_over") == unasked
+    assert raw == dict.fromkeys("abcde", line("new", note="green") if unknown == "keep" else line("new"))
     with pytest.raises(raftkv.InvalidSettings):
         ReplicatedList(node, name, Line, unknown_fields="ignore")
 
@@ -315,22 +331,6 @@ def test_the_table_of_origins_is_bounded(monkeypatch):
     for number in range(100):
         table.add([(Line("tea"), number), (last := LineStruct("tea"), number)], 1)
     assert (table.of(held), table.of(last), len(table._table), table.overflowed) == ("first", 99, 11, True)
-
-
-def test_one_undecodable_item_leaves_the_others_readable(node, caplog):
-    """It is reported, stays stored, and raises when it is asked for."""
-    lines = ReplicatedDict(node, "mixed", Line)
-    lines["good"] = Line("tea")
-    node.client.hset("mixed", mapping={b"bad": b'{"item":4}', b"\xff": b"1"})
-    assert dict(lines.items()) == {"good": Line("tea")}
-    assert "items_undecodable" in caplog.text
-    assert sorted(lines) == ["bad", "good"]
-    assert lines.undecodable() == {"bad": b'{"item":4}', "\\xff": b"1"}
-    with pytest.raises(raftkv.Undecodable):
-        lines.modify("bad", lambda one: one)
-    with pytest.raises(raftkv.Undecodable):
-        list(lines.values())
-    assert lines != {"good": Line("tea")}
 
 
 @dataclass

@@ -14,6 +14,7 @@ import math
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Generic, Literal, TypeVar
 
@@ -29,6 +30,7 @@ from raftkv.objects.values.value_parts import parse, plain_scalar, text, walk, w
 
 Value = TypeVar("Value")
 UnknownFields = Literal["keep", "drop"] | None
+FULL_DATA: Final = "the error's .stored attribute has the full data"
 _SHOWN: Final = 60
 _TIME_OF_DAY: Final = re.compile(rb":\d\d:\d\d")
 _ERRORS: Final = (Unstorable, TypeError, ValueError, OverflowError, RecursionError)
@@ -42,6 +44,16 @@ _incomplete: Final[dict[object, set[object]]] = {}
 _removed: Final[set[object]] = set()
 """The value types of which this process has removed a value with unknown fields."""
 _warned: Final[set[object]] = set()
+
+
+@dataclass(frozen=True, slots=True)
+class _UndecodableValue:
+    """Stands for a stored value in printing and comparing. It equals no value of the program."""
+
+    stored: bytes
+
+    def __repr__(self) -> str:
+        return f"<undecodable {self.stored!r}>"
 
 
 class JsonValues(Generic[Value]):
@@ -61,6 +73,7 @@ class JsonValues(Generic[Value]):
         if unknown not in (None, "keep", "drop"):
             raise InvalidSettings(f"unknown_fields is {unknown!r}; it must be 'keep' or 'drop'")
         self._kind, self._name, self._unknown = kind, name, unknown
+        self.is_typed = kind is not None
         self._identity = name, _hashable(kind)
         self._validate: Callable[[Any], Any] | None = None
         self._encode: Callable[[Any], bytes] = _encode_plain
@@ -88,17 +101,22 @@ class JsonValues(Generic[Value]):
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self._kind, self._name, self._unknown)
 
-    def encode(self, value: Value, replacing: bytes | None = None, place: object = None) -> bytes:
-        """Encode `value` as JSON. It keeps the unknown fields of decoded records, and of `replacing` at `place`.
+    def encode(
+        self, value: Value, replacing: bytes | None = None, place: object = None, *, derived: bool = False
+    ) -> bytes:
+        """Encode `value` as JSON. It keeps the unknown fields of decoded records.
+
+        A new record takes those of `replacing` at `place` if it is `derived` from that, or the program has chosen so.
 
         Raises:
-            InvalidRequest: `value` has the wrong type or would not survive the round trip.
+            InvalidRequest: `value` has the wrong type or would not survive the round trip, or it is unclear whether it
+                should take unknown fields.
         """
         try:
             stored, back = self._round_trip(value)
             if self._has_times and _TIME_OF_DAY.search(stored):
                 time_zones.warn_once(self._name, value, time_zones.has_rules)
-            return self._with_unknown(value, stored, back, replacing, place) if self._keeps else stored
+            return self._with_unknown(value, stored, back, replacing, place, derived) if self._keeps else stored
         except _ERRORS as error:
             refusal = error
         if not self._has_records:
@@ -174,26 +192,28 @@ class JsonValues(Generic[Value]):
                     return stored, back
             raise
 
-    def _with_unknown(self, value: Value, known: bytes, back: object, replacing: bytes | None, place: object) -> bytes:
+    def _with_unknown(
+        self, value: Value, known: bytes, back: object, replacing: bytes | None, place: object, derived: bool
+    ) -> bytes:
         write = unknown_fields.Write((self._name, place))
         stored = unknown_fields.keep(value, known, self._replaced(replacing), partial(self._means, known, back), write)
         if stored != known:
-            if write.carried is not None and self._unknown is None and self._is_first("carried"):
-                advice = "pass unknown_fields='keep' if new values continue those they replace, or else 'drop'"
-                _events.warning("unknown_fields_carried_over", object=self._name, field=write.carried, advice=advice)
+            if write.carried is not None and self._unknown is None and not derived:
+                raise InvalidRequest(
+                    f"the value to replace in {self._name!r} has the field {write.carried!r}, which this program's "
+                    "class lacks, and a new record cannot be distinguished from a changed copy; nothing was stored. "
+                    "Store the object that was read, or delete the old value first, or open the collection with "
+                    'unknown_fields="keep" to pass such fields on, or with "drop" to erase them'
+                )
         elif (
             replacing is None
             and (self._identity[1] in _removed or unknown_fields.origins.overflowed)
-            and self._is_first("lost")
+            and self._identity not in _warned
         ):
+            _warned.add(self._identity)
             advice = "a copy lacks the stored fields that its class lacks; store the object that was read"
             _events.warning("unknown_fields_not_copied", object=self._name, advice=advice)
         return stored
-
-    def _is_first(self, warning: str) -> bool:
-        is_first = (self._identity, warning) not in _warned
-        _warned.add((self._identity, warning))
-        return is_first
 
     def _replaced(self, stored: bytes | None) -> unknown_fields.Part | None:
         if stored is None or stored.startswith(tagged_json.PREFIX):  # that is read only if every field is known
@@ -215,26 +235,29 @@ class JsonValues(Generic[Value]):
             return False
         return self._encode(found) == known or found == value
 
-    def decode(self, stored: bytes) -> Value:
+    def decode(self, stored: bytes, place: object = None) -> Value:
         """Decode a stored value. Its records keep their unknown fields if they are encoded again.
 
         Raises:
             Undecodable: Another program stored data that is not JSON or has the wrong type.
         """
-        value = self.peek(stored)
+        value = self.peek(stored, place)
         if self._keeps:
             self._remember(value, stored)
         return value
 
     def read(self, place: object, stored: bytes) -> Value:
         """Like `decode`, for a value that stays at `place`, and may be replaced there by a changed copy."""
-        value = self.peek(stored)
+        value = self.peek(stored, place)
         if self._keeps:
-            if not self._remember(value, stored):
-                unknown_fields.complete.defer(value, (self._name, place), len(stored))
-            elif self._unknown is None:
-                _incomplete.setdefault(self._identity, set()).add(place)
+            self._note_read(value, place, stored)
         return value
+
+    def _note_read(self, value: Value, place: object, stored: bytes) -> None:
+        if not self._remember(value, stored):
+            unknown_fields.complete.defer(value, (self._name, place), len(stored))
+        elif self._unknown is None:
+            _incomplete.setdefault(self._identity, set()).add(place)
 
     def read_plain(self, stored: Iterable[bytes]) -> list[Value] | None:
         """Decode many values at once. Return None if any needs `read`, because it is no plain JSON of the value type."""
@@ -247,7 +270,9 @@ class JsonValues(Generic[Value]):
 
     def take(self, stored: bytes, place: object = None) -> Value:
         """Like `decode`, for a value that has been removed from `place`."""
-        value = self.read(None, stored)
+        value = self.peek(stored, place)
+        if self._keeps:
+            self._note_read(value, None, stored)
         self.vacate(place)
         if self._keeps and unknown_fields.origins.has_any_of(value):
             _removed.add(self._identity[1])
@@ -257,9 +282,9 @@ class JsonValues(Generic[Value]):
         """Note that the value at `place` is gone, so that the next one there counts as not read."""
         _incomplete.get(self._identity, set()).difference_update((place, None))
 
-    def reads_as(self, stored: bytes, expected: object) -> bool:
+    def reads_as(self, stored: bytes, expected: object, place: object = None) -> bool:
         """Return whether `stored` decodes to `expected`, apart from missing fields whose default is new at each read."""
-        value = self.peek(stored)
+        value = self.peek(stored, place)
         if value == expected:
             return True
         if stored.startswith(tagged_json.PREFIX):  # NaN equals nothing
@@ -291,7 +316,14 @@ class JsonValues(Generic[Value]):
             return False
         return whole is not None and whole.incomplete
 
-    def peek(self, stored: bytes) -> Value:
+    def show(self, stored: bytes) -> object:
+        """Like `peek`, but return a placeholder instead of raising `Undecodable`."""
+        try:
+            return self.peek(stored)
+        except Undecodable:
+            return _UndecodableValue(stored)
+
+    def peek(self, stored: bytes, place: object = None) -> Value:
         """Like `decode`, for a value that is only printed or compared. It has no effect on later writes."""
         try:
             try:
@@ -301,12 +333,11 @@ class JsonValues(Generic[Value]):
                     raise
                 value = self._converted(tagged_json.decode(stored[1:]))
         except Exception as error:  # a validator or constructor may raise anything
-            message = (
-                f"the stored data does not match the value type: {error}: {stored[:_SHOWN]!r}; the error's .stored "
-                "attribute has the full data"
-            )
-            raise Undecodable(message, stored) from error
+            raise self._undecodable(stored, place, f"{error}: {stored[:_SHOWN]!r}") from error
         return value  # type: ignore[no-any-return]  # `cast` would cost a call
+
+    def _undecodable(self, stored: bytes, place: object, reason: str) -> Undecodable:
+        return Undecodable(f"the stored data does not match the value type: {reason}; {FULL_DATA}", stored)
 
 
 def _agrees(wanted: Any, one: Any, other: Any) -> bool:
