@@ -79,8 +79,10 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         InvalidSettings: A node would not start.
     """
     # Imported here so that the other commands start without loading the server.
+    from raftkv.server.startup.founding import check_not_outgrown
     from raftkv.server.startup.needed_files import check_files
     from raftkv.server.startup.preflight import check_directory, is_member, listener_problems, why_unwritable
+    from raftkv.storage.disk import OsDisk
 
     problems: list[str] = []
     warnings: list[str] = []
@@ -89,6 +91,8 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         try:
             check_directory(settings, settings.data_dir)
             warnings += check_files(settings.name, settings.data_dir)
+            if is_member(settings.name, settings.data_dir):
+                check_not_outgrown(settings, OsDisk(settings.data_dir))
         except InvalidSettings as error:
             problems.append(str(error))
     if settings.backup_to is not None and "://" not in settings.backup_to:

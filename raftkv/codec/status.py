@@ -133,6 +133,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         cluster_id: The id of its cluster and epoch. Empty before release 0.4.0.
         founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
         start_problems: What would keep it from starting again, or from rejoining its peers.
+        outgrown: If its settings could found a second cluster beside the other members, the reason and the remedy.
         quota_used_bytes: The size of its state as it counts towards `quota_bytes`; None without a quota.
         restore_unconfirmed: If it was restored from a backup and is still alone, the peer addresses in its settings
             that have not answered. The original cluster may run there.
@@ -182,6 +183,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     connected_peers: list[str] = []
     other_foundings: dict[str, str] = {}
     backup_location_hashes: list[str] = []
+    outgrown: str = ""
 
 
 class Step(Struct, frozen=True):

@@ -11,7 +11,7 @@ record when they start. Losing a record only restarts the count. This module is 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -93,12 +93,11 @@ class Attendance:
         is_recent = node in self._contact_ms and now_ms - self._contact_ms[node] < PRESENT_MS
         return node == self._raft.node or (is_recent and self.is_connected(node))
 
-    def dormant(self, first_known: Collection[NodeId]) -> frozenset[NodeId]:
+    def dormant(self) -> frozenset[NodeId]:
         """Return the missing members that need not be dialed often, because they dial when they return.
 
-        A node that starts empty and without `join` learns of its cluster only by being dialed, and otherwise founds
-        another. That excludes initial members, and names that no node has taken yet. The record may be younger than
-        the cluster, so it also excludes the `first_known`: this node's initial members, or the one through which it joined.
+        An ephemeral node or a `SyncObj` that returns empty and without `join` learns of its cluster only by being dialed.
+        That excludes initial members, and names that no node has taken yet.
         """
         self._follow_membership()
         if self._raft.leader is None or not self._raft.configuration.learners:
@@ -111,7 +110,6 @@ class Attendance:
                 and not (node in self._raft.view.voting or self.is_connected(node))
                 and member.incarnation
                 and member.kind is not MemberKind.INITIAL
-                and node not in first_known
             )
         return self._dormant
 

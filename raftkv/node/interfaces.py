@@ -102,8 +102,6 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
 
     member: MemberInfo
     kind: MemberKind = MemberKind.INITIAL
-    first_known: tuple[NodeId, ...] = ()
-    """The initial members, or the member through which the node joined."""
     replica: ReplicaSettings = ReplicaSettings()
     router: RouterSettings = RouterSettings()
     autopilot: AutopilotSettings = AutopilotSettings()

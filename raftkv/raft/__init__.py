@@ -60,8 +60,8 @@ Degraded states
     * Uncertain log tail (`Raft.uncertain_through`): the end of the log was unreadable, so the node may have lost
       entries that it acknowledged. It follows and stores entries, but does not vote, campaign or count towards a quorum
       until a leader has replicated past everything that was committed.
-    * Restored (`Raft.restored`): the data directory may be an old copy. The node does not count towards a quorum, and
-      votes only under the rules in `restored`.
+    * Old copy (`Raft.restored`): the data directory may be an old copy. The node does not count towards a quorum, and
+      votes only under the rules in `old_copy`.
     * Quarantined (`Raft.quarantined`): the state machine is lost or wrong. The node stores entries, votes and counts,
       but applies nothing until a snapshot has replaced its state. It campaigns only as a last resort, when there has
       been no leader for so long that it may hold the only complete log. As leader it accepts no proposals and sends no

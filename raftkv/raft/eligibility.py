@@ -25,7 +25,7 @@ def may_campaign(raft: Raft) -> bool:
         (raft.node in raft.view.voting or _is_leaving(raft) or _is_needed(raft))
         and raft.view.knows(raft.node, raft.incarnation)
         and raft.uncertain_through is None
-        and (raft.restored is None or raft.restored.allows_vote(raft.term + 1, raft.log.last, raft.log.last_term))
+        and (raft.old_copy is None or raft.old_copy.allows_vote(raft.term + 1, raft.log.last, raft.log.last_term))
         and (raft.quarantined is None or is_last_resort(raft))
         and raft.snapshot is None
         and not raft.disk_hangs

@@ -44,7 +44,7 @@ class LogReport(Struct, frozen=True, array_like=True, gc=False):
 class PreVoteResponse(MessageBase, frozen=True, array_like=True, gc=False, tag=2):
     """The reply to the `PreVote` with this `round` and `campaign_term`.
 
-    `term` is the voter's own term. `log` is set only in the reply to a poll; see `raft.restored`.
+    `term` is the voter's own term. `log` is set only in the reply to a poll; see `raft.old_copy`.
     """
 
     campaign_term: Term

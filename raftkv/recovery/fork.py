@@ -122,7 +122,7 @@ def load_intent(disk: Disk) -> Intent:
         data = unwrap(INTENT_MAGIC, INTENT_VERSION, read_file(disk, INTENT_PATH, MAX_IDENTITY_BYTES))
         return msgspec.msgpack.decode(data, type=Intent)
     except (Damaged, UnknownVersion, Unreadable, ValueError, RecursionError) as error:
-        raise Corrupt(f"{INTENT_PATH}, the record of a split, cannot be read ({error}). {RECOVERY_ADVICE}") from error
+        raise Corrupt(f"{INTENT_PATH}, the record of a split, cannot be read ({error})", RECOVERY_ADVICE) from error
 
 
 def _forget_log_positions(disk: Disk) -> None:

@@ -92,7 +92,7 @@ def convergence_problems(nodes: Sequence[SimNode]) -> list[str]:
         for raft in rafts
         if raft.uncertain_through is not None
     ]
-    problems += [f"{raft.node} may be an old copy" for raft in rafts if raft.restored is not None]
+    problems += [f"{raft.node} may be an old copy" for raft in rafts if raft.old_copy is not None]
     problems += [f"{node.name} wants space for a snapshot" for node in nodes if node.replica._state.wanted_bytes]
     applied = [node.replica.applied_index for node in nodes]
     last = [raft.last_index for raft in rafts]

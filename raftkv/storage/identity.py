@@ -123,12 +123,12 @@ def load_identity(disk: Disk) -> Identity | None:
             f"{path}: {copy if isinstance(copy, str) else 'missing' if copy is None else 'differs from the other'}"
             for path, copy in zip(IDENTITY_PATHS, copies, strict=True)
         )
-        raise Corrupt(f"the identity of this node cannot be read ({reasons}). {RECOVERY_ADVICE}")
+        raise Corrupt(f"the identity of this node cannot be read ({reasons})", RECOVERY_ADVICE)
     try:
         identity = _decoder.decode(payloads[0])
     except (ValueError, RecursionError) as error:
         raise Corrupt(
-            f"{IDENTITY_PATHS[0]} has a valid checksum but is not an identity: {error}. {RECOVERY_ADVICE}"
+            f"{IDENTITY_PATHS[0]} has a valid checksum but is not an identity: {error}", RECOVERY_ADVICE
         ) from error
     if action is CopiesAction.REPAIR:
         _write(
@@ -139,8 +139,8 @@ def load_identity(disk: Disk) -> Identity | None:
     return identity
 
 
-def owner(disk: Disk) -> NodeId | None:
-    """Return the id of the node that owns the directory, from any valid copy. Safe while that node is running.
+def read_identity(disk: Disk) -> Identity | None:
+    """Return any valid copy of the identity, and repair nothing. Safe while the node is running.
 
     Raises:
         StorageError: a newer release wrote the file, or the disk failed.
@@ -148,7 +148,7 @@ def owner(disk: Disk) -> NodeId | None:
     for copy in [_read_copy(disk, path) for path in IDENTITY_PATHS]:
         if isinstance(copy, bytes):
             with suppress(ValueError, RecursionError):
-                return _decoder.decode(copy).node
+                return _decoder.decode(copy)
     return None
 
 

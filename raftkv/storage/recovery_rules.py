@@ -38,7 +38,7 @@ RECOVERY_ADVICE = (
     "has other nodes, start this one empty: it gets all data from them, and votes again once it has been replaced as "
     "a member. Otherwise restore a backup"
 )
-"""Advice for the operator, appended to the message of a `Corrupt` error that the node cannot repair."""
+"""The `advice` of a `Corrupt` error that the node cannot repair."""
 
 SOLE_NODE_ADVICE = (
     "To recover: do not delete or edit individual files. This directory has never known another member, so an empty "

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from raftkv.codec import meeting
 from raftkv.membership.join import JoinProtocol
 from raftkv.raft.node import Raft
-from raftkv.raft.restored import Restored
+from raftkv.raft.old_copy import OldCopy
 from raftkv.recovery import force_new_cluster, old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.router import connection
@@ -202,7 +202,7 @@ def a_restart_clears_the_mark_of_an_old_copy(patch):
 @plant_in_servers(rules.RECOVERS, "copy-is-put-back", finds=rules.RECOVERS)
 def an_old_copy_never_counts_again(patch):
     """A node that was put back from a copy stays marked, although a leader has caught it up."""
-    patch.setattr(Restored, "is_term_current", lambda restored: False)
+    patch.setattr(OldCopy, "is_term_current", lambda restored: False)
 
 
 @plant_in_servers("read-waits-for-apply", "follower-restarts", finds=rules.FRESH_READS)
@@ -316,13 +316,13 @@ def empty_initial_members_forget_a_member_that_has_stopped(patch):
 @plant_in_servers("old-copy-vote", "copy-meets-an-empty-voter", pattern="could not answer")
 def an_empty_node_answers_a_copy_for_its_predecessor(patch):
     """An old copy takes the answer of a voter that has lost its data for that of the voter."""
-    observe = Restored.observe
+    observe = OldCopy.observe
 
     def by_name(restored, message):
         member = restored._raft.view.member(message.sender)
         observe(restored, replace(message, incarnation=member.incarnation) if member else message)
 
-    patch.setattr(Restored, "observe", by_name)
+    patch.setattr(OldCopy, "observe", by_name)
 
 
 @plant_in_servers("old-copy-mark", "copy-of-a-stopped-node-is-put-back", finds=rules.MARKS_COPY)

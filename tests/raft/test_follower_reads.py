@@ -36,7 +36,7 @@ def test_a_wiped_node_confirms_nothing():
 def test_a_node_that_may_have_lost_data_confirms_nothing():
     raft = bare(1)
     assert raft.confirm_term() == TermConfirmation(1, INCARNATIONS["n1"])
-    raft.mark_restored()
+    raft.mark_old_copy()
     assert raft.confirm_term() is None
     assert bare(1, suspect=2).confirm_term() is None
 

@@ -7,7 +7,7 @@ import pytest
 import structlog
 
 from raftkv.raft.messages import Append, LogReport, PreVoteResponse
-from raftkv.raft.restored import POLL_TERM
+from raftkv.raft.old_copy import POLL_TERM
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.swarm import Rates
@@ -71,7 +71,7 @@ class Member:
 
     @property
     def marked(self):
-        return self.raft.restored is not None
+        return self.raft.old_copy is not None
 
     @property
     def code(self):

@@ -2,7 +2,7 @@
 
 `systemctl restart` returns at READY, and a rolling restart then stops the next node. So READY means what /readyz means:
 the node has a leader, counts as a member and has caught up. One exception is a node of a new cluster that waits for
-the other initial members. It has nothing to lose yet, and the operator may start those only after this command returns.
+the other initial members or `raftkv bootstrap`. It has nothing to lose yet, and those may follow only after this command.
 The other is a node of a suspended group, which the operator resumes once it runs. A node that ends
 without an error reports READY too, because systemd would otherwise take the end for a failure and start it again.
 """
@@ -32,7 +32,7 @@ class Observed(Protocol):
 
     @property
     def awaits_initial_members(self) -> bool:
-        """Whether the node belongs to a cluster that has never formed, and some initial member is not running."""
+        """Whether the node belongs to a cluster that has never formed, and cannot form yet."""
 
     def check_ready(self) -> Check:
         """Return the result of /readyz."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final, cast
@@ -28,7 +28,7 @@ from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
 from raftkv.storage.disk import Disk, OsDisk
-from raftkv.storage.identity import Identity, cluster_id, owner, random_incarnation, replace_identity
+from raftkv.storage.identity import Identity, cluster_id, random_incarnation, read_identity, replace_identity
 from raftkv.storage.wal.hard_state import HardStateSlot, inspect_hard_state
 
 INQUIRY_SECONDS: Final = 3.0
@@ -37,6 +37,8 @@ CONNECT_SECONDS: Final = 2.0
 PAUSE_SECONDS: Final = 0.5
 OBSERVER: Final = "(observer)"
 """The name in an inquiry that will not be followed by a join. No member can have it."""
+BOOTSTRAP: Final = "(bootstrap)"
+"""The name in an inquiry that lets a waiting node found its cluster; see `existing_cluster`."""
 
 
 class HandshakeRefused(ProtocolError):
@@ -158,7 +160,13 @@ def owner_of(directory: Path) -> NodeId | None:
     """
     disk = OsDisk(directory)
     slot = inspect_hard_state(disk)
-    return None if isinstance(slot, HardStateSlot) and slot.state == HardState() else owner(disk)
+    identity = None if isinstance(slot, HardStateSlot) and slot.state == HardState() else read_identity(disk)
+    return None if identity is None else identity.node
+
+
+def members_of(cluster: Mapping[str, Address]) -> tuple[Member, ...]:
+    """Return the initial members that the setting `cluster` lists."""
+    return tuple(Member(name, 0, str(address)) for name, address in sorted(cluster.items()))
 
 
 def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
@@ -193,7 +201,7 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
             f"{settings.data_dir or 'the memory of the node'} is empty; give --cluster NAME=HOST:PORT,… with the "
             "initial members of a new cluster, or --join HOST:PORT with the peer address of a running node"
         )
-    members = tuple(Member(name, 0, str(address)) for name, address in sorted(settings.cluster.items()))
+    members = members_of(settings.cluster)
     new_id = cluster_id(settings.cluster_name, members, secrets.token_bytes(16) if len(members) == 1 else b"")
     return Identity(new_id, settings.cluster_name, settings.name, random_incarnation(), 0, members)
 

@@ -28,10 +28,10 @@ from raftkv.raft.leader import Leader
 from raftkv.raft.log import Log, _Write
 from raftkv.raft.membership import Membership, View
 from raftkv.raft.node import Raft
+from raftkv.raft.old_copy import OldCopy
 from raftkv.raft.progress import Progress
 from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import RoleChange
-from raftkv.raft.restored import Restored
 from raftkv.raft.types import Configuration, Entry, EntryId, HardState, SnapshotMeta
 
 ELECTION_TICKS = 7
@@ -79,7 +79,7 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Leader: {"_ticks": int, "_rounds": dict},
     Progress: {"recently_active": lambda: True, "incarnation": lambda: 1},
     ReadIndexTracker: {"_lease_until": lambda: -1, "_rounds": deque, "_began": deque},
-    Restored: {"_ticks": int},
+    OldCopy: {"_ticks": int},
 }
 """The attributes that are not part of the value, each with a factory for its constant replacement."""
 
@@ -94,7 +94,7 @@ _CLASSES = (
     Leader,
     Progress,
     ReadIndexTracker,
-    Restored,
+    OldCopy,
 )
 _ATOMS = (int, str, bytes, type(None), enum.Enum, Struct, tuple)
 _COMMON = frozenset(

@@ -222,7 +222,7 @@ class CoreNode:
             case Event.PERSIST:
                 self._persist()
             case Event.CRASH:
-                self._restart(self.disk, raft.incarnation, restored=raft.restored is not None)
+                self._restart(self.disk, raft.incarnation, restored=raft.old_copy is not None)
             case Event.DISCONNECT:
                 for peer in sorted({*raft.view.nodes} - {raft.node}):
                     raft.peer_lost(peer)
@@ -258,7 +258,7 @@ class CoreNode:
         self.raft = _restarted(self.raft.node, incarnation, self.raft.membership.at(0), disk)
         self.disk, self.pending = disk, []
         if restored:
-            self.raft.mark_restored()
+            self.raft.mark_old_copy()
 
     def _persist(self) -> None:
         write = self.pending.pop(0)

@@ -147,7 +147,7 @@ def _rewrite_slots(file: File) -> HardStateSlot:
             f"offset {number * SLOT_BYTES}: {slot if isinstance(slot, str) else f'sequence {slot.sequence}'}"
             for number, slot in enumerate((first, second))
         )
-        raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be read ({reasons}). {RECOVERY_ADVICE}")
+        raise Corrupt(f"{HARD_STATE_PATH}: the node's term and vote cannot be read ({reasons})", RECOVERY_ADVICE)
     # Use a new sequence number, so that the slots never hold different states under the same number. Overwrite the
     # newest valid slot last, so that one slot is valid at every moment.
     slot = HardStateSlot(newest.sequence + 1, newest.state)

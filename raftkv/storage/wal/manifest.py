@@ -83,8 +83,8 @@ def load_manifest(disk: Disk, path: str) -> Manifest:
     except UnknownVersion as error:
         raise StorageError(f"{path}: {error}. Start the version of raftkv that wrote it, or a newer one") from error
     except (Damaged, Unreadable, ValueError, RecursionError) as error:
-        raise Corrupt(f"{path}: {error}. {RECOVERY_ADVICE}") from error
+        raise Corrupt(f"{path}: {error}", RECOVERY_ADVICE) from error
     ids = [segment.id for segment in manifest.segments]
     if not ids or ids != sorted(set(ids)):
-        raise Corrupt(f"{path}: its list of segments {ids} is empty or not in ascending order. {RECOVERY_ADVICE}")
+        raise Corrupt(f"{path}: its list of segments {ids} is empty or not in ascending order", RECOVERY_ADVICE)
     return manifest

@@ -290,20 +290,20 @@ def _refuse_directory(disk: Disk, action: DirectoryAction) -> None:
     match action:
         case DirectoryAction.IDENTITY_LOST:
             raise Corrupt(
-                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used. "
-                f"{RECOVERY_ADVICE}"
+                f"{' and '.join(IDENTITY_PATHS)} are missing, and the log of this directory has been used",
+                RECOVERY_ADVICE,
             )
         case DirectoryAction.MANIFEST_LOST:
             raise Corrupt(
-                f"{MANIFEST_PATH} is missing, and this directory belongs to a node: its log is lost. {RECOVERY_ADVICE}"
+                f"{MANIFEST_PATH} is missing, and this directory belongs to a node: its log is lost", RECOVERY_ADVICE
             )
         case DirectoryAction.HARD_STATE_LOST:
-            raise Corrupt(f"{HARD_STATE_PATH} is missing: the node's term and vote are lost. {RECOVERY_ADVICE}")
+            raise Corrupt(f"{HARD_STATE_PATH} is missing: the node's term and vote are lost", RECOVERY_ADVICE)
         case DirectoryAction.HARD_STATE_BAD:
             open_hard_state(disk)  # raises an error that describes each slot
         case _:
             load_manifest(disk, MANIFEST_PATH)
-    raise Corrupt(f"the data directory is incomplete: {action.value}. {RECOVERY_ADVICE}")
+    raise Corrupt(f"the data directory is incomplete: {action.value}", RECOVERY_ADVICE)
 
 
 class _ReadResult(Struct):
@@ -399,7 +399,7 @@ class _Replay:
             if entry.end:
                 self._check_closed(entry, scan)
         if scan is None:
-            raise Corrupt(f"{MANIFEST_PATH} lists no segment. {RECOVERY_ADVICE}")
+            raise Corrupt(f"{MANIFEST_PATH} lists no segment", RECOVERY_ADVICE)
         tail = scan.tail()
         action = decide_tail(
             TailFacts(
@@ -427,7 +427,8 @@ class _Replay:
         return LogCorrupt(
             _describe_corruption(
                 segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage, bad.batch.before, bad.batch.head
-            )
+            ),
+            RECOVERY_ADVICE,
         )
 
     def _open_segment(self, entry: SegmentEntry, before: SegmentScan | None) -> SegmentScan:
@@ -458,12 +459,12 @@ class _Replay:
                 )
         else:
             action, size = SegmentAction.MISSING, 0
-        causes = f"{MISSING_LOG_CAUSES}. " if action is SegmentAction.MISSING else ""
+        causes = f". {MISSING_LOG_CAUSES}" if action is SegmentAction.MISSING else ""
         raise Corrupt(
             f"{path}: {action.value.removeprefix('stop: ')} (it has {size} bytes; {entry.end or entry.capacity} are "
             "expected); "
-            f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}. "
-            f"{causes}{RECOVERY_ADVICE}"
+            f"it holds the entries after index {max(self._index.last.index, self._manifest.begin.index)}{causes}",
+            RECOVERY_ADVICE,
         )
 
     def _index_batch(self, entry: SegmentEntry, batch: ScannedBatch) -> None:
@@ -496,7 +497,8 @@ class _Replay:
             path = segment_path(LOG_DIRECTORY, segment)
             raise Corrupt(
                 f"{path} at offset {offset}: entry {index} (term {term}) has valid checksums but is inconsistent: "
-                f"{error}. {RECOVERY_ADVICE}"
+                f"{error}",
+                RECOVERY_ADVICE,
             ) from error
 
     def _cache_entry(self, entry: Entry) -> None:
@@ -517,13 +519,13 @@ class _Replay:
     def _corrupt_tail(self, scan: SegmentScan, tail: Tail, entry: SegmentEntry | None = None) -> Corrupt:
         path = segment_path(LOG_DIRECTORY, entry.id if entry else self._manifest.segments[-1].id)
         damage = tail.damage or Damage(scan.position, "batches that were written are missing", after=scan.last)
-        return Corrupt(_describe_corruption(path, damage, scan.last, tail.head))
+        return Corrupt(_describe_corruption(path, damage, scan.last, tail.head), RECOVERY_ADVICE)
 
     def _finish_index(self) -> None:
         try:
             self._index.finish_replay(self._manifest.begin)
         except LogGap as error:
-            raise Corrupt(f"{LOG_DIRECTORY}: {error}. {RECOVERY_ADVICE}") from error
+            raise Corrupt(f"{LOG_DIRECTORY}: {error}", RECOVERY_ADVICE) from error
         while self._tail and self._tail[0].index <= self._index.begin.index:
             self._tail_bytes -= len(self._tail.popleft().payload)
 
@@ -549,7 +551,8 @@ class _Replay:
             if decide_unlisted(facts) is UnlistedAction.CORRUPT:
                 raise Corrupt(
                     f"{path} holds batches after number {scan.number}, but {MANIFEST_PATH} does not list it: the "
-                    f"manifest is older than the log, so the disk has lost a synced write. {RECOVERY_ADVICE}"
+                    f"manifest is older than the log, so the disk has lost a synced write",
+                    RECOVERY_ADVICE,
                 )
         return unlisted
 
@@ -675,5 +678,5 @@ def _describe_corruption(path: str, damage: Damage, before: EntryId, head: Batch
         which += f", in a batch that ends with entry {head.last.index} (term {head.last.term})"
     return (
         f"{path} at offset {damage.offset}: {damage.what}; {which}. The data was durable before it became corrupt, so "
-        f"the node may have acknowledged it. {RECOVERY_ADVICE}"
+        f"the node may have acknowledged it"
     )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.raft.restored import Restored
+from raftkv.raft.old_copy import OldCopy
 from raftkv.sim.modelcheck.explore import Bounds, Explorer
 from tests.mutants.catalogue import named
 
@@ -60,5 +60,5 @@ def test_each_condition_is_needed(mutant, start, monkeypatch):
 @pytest.mark.long
 def test_a_restored_node_must_not_count_after_only_a_deposed_leader_caught_it_up(monkeypatch):
     explorer = explorer_at((*PREFIXES["restored"], "n1 propose"), FEW_EVENTS)
-    monkeypatch.setattr(Restored, "is_term_current", lambda restored: True)
+    monkeypatch.setattr(OldCopy, "is_term_current", lambda restored: True)
     assert explorer.run().violation.rule == "linearizable reads"

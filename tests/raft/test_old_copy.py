@@ -17,8 +17,8 @@ from raftkv.raft.messages import (
     Vote,
     VoteResponse,
 )
+from raftkv.raft.old_copy import POLL_TERM
 from raftkv.raft.ready import Role
-from raftkv.raft.restored import POLL_TERM
 from raftkv.raft.types import SnapshotMeta
 from tests.raft.bare import ELECTION, HEARTBEAT, INCARNATIONS, THREE, bare, batch, hears, leading, ticks
 from tests.raft.network import TEST_CONFIG, Network, formed
@@ -29,7 +29,7 @@ WAIT = 3 * ELECTION
 
 def restored(*terms, **facts):
     raft = bare(*terms, **facts)
-    raft.mark_restored()
+    raft.mark_old_copy()
     return raft
 
 
@@ -149,7 +149,7 @@ def test_a_sole_voter_waits_again_after_it_has_heard_a_leader():
 def test_a_sole_voter_waits_for_the_voters_that_a_peer_reports(learners):
     """n2 is new, or has replaced the learner that the copy knows."""
     raft = sole_voter(*learners)
-    raft.restored.met("n2")
+    raft.old_copy.met("n2")
     assert {message.to for message in ticks(raft, HEARTBEAT)} == {"n2"}
     hears(raft, answer("n2", 2, 2, 9, incarnation=999))
     assert {message.to for message in ticks(raft, 4 * WAIT)} == {"n2", "n3"}
@@ -168,7 +168,7 @@ def test_version_1_voters_answer_with_their_pre_votes():
     """Their refusal of a poll has no log position."""
     raft = restored(1)
     hears(raft, *(PreVoteResponse(node, "n1", 1, INCARNATIONS[node], POLL_TERM, False) for node in ("n2", "n3")))
-    assert raft.restored.unanswered() == ["n2", "n3"]
+    assert raft.old_copy.unanswered() == ["n2", "n3"]
     first, second = hears(raft, PreVote("n3", "n1", 1, 103, 2, 1, 1), PreVote("n2", "n1", 1, 102, 2, 3, 1))
     assert (first.granted, second.granted) == (False, True)
 
@@ -236,7 +236,7 @@ def test_a_leader_catches_the_copy_up_while_a_voter_is_down(compacted):
     n2.crash()
     n2.disk = copy
     n2.start()
-    n2.raft.mark_restored()
+    n2.raft.mark_old_copy()
     run(network, 3)
     assert n2.raft.counts
     assert n2.machine == n1.machine
@@ -253,7 +253,7 @@ def test_a_cluster_of_copies_starts_by_itself(names):
     for node in network.running:
         node.crash()
         node.start()
-        node.raft.mark_restored()
+        node.raft.mark_old_copy()
     run(network)
     assert all(node.raft.counts and node.machine.index > entry.index for node in network.running)
     assert network.oracle.applied[entry.index] == entry

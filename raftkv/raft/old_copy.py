@@ -11,8 +11,8 @@ it up:
   that leader.
 
 A copy in which the node is the only voter knows no voter to wait for, although others may have been added since. It
-therefore polls every node that it meets, and waits for `Config.old_copy_ticks` before it campaigns or votes. That protects
-the newer voters only if one of them, or one of their learners, answers in time.
+therefore polls every node that it meets. With `Config.may_have_grown`, it never campaigns, and votes only once one of
+them names other voters, however long that takes. Otherwise it only waits for `Config.listen_ticks`.
 
 The poll cannot reveal a campaign of the node's own that no voter has heard of. It may vote again in that term, because
 the campaign was not won, and ended with its process.
@@ -38,13 +38,13 @@ POLL_TERM: Final = 0
 """The `campaign_term` of a PreVote that is a poll. No election has this term."""
 
 
-class Restored:
+class OldCopy:
     """The voters' answers since the node was marked as a possible old copy."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._ticks = 0
-        self._answered_at: dict[NodeId, int] = {}
+        self._answered: set[NodeId] = set()
         self._met: set[NodeId] = set()
         self._logs: dict[NodeId, LogReport] = {}
         self._term_floor: Term = raft.term
@@ -70,6 +70,15 @@ class Restored:
     def _is_sole_voter(self) -> bool:
         return self._raft.view.voting == {self._raft.node}
 
+    @property
+    def _may_have_grown(self) -> bool:
+        return self._raft.config.may_have_grown and self._is_sole_voter
+
+    @property
+    def awaits_members(self) -> bool:
+        """Whether this is a sole voter that cannot know whether the cluster has grown since the copy was made."""
+        return self._may_have_grown and not self._voters()
+
     def observe(self, message: PreVote | PreVoteResponse) -> None:
         """Record the sender's term and log position.
 
@@ -79,9 +88,9 @@ class Restored:
         sender = message.sender
         if sender == self._raft.node or not (self._is_sole_voter or self._raft.view.knows(sender, message.incarnation)):
             return
-        if sender not in self._answered_at:
+        if sender not in self._answered:
             self._term_floor = max(self._term_floor, message.term)
-        self._answered_at[sender] = self._ticks
+        self._answered.add(sender)
         if isinstance(message, PreVote):
             known = self._logs.get(sender)
             self._logs[sender] = LogReport(message.last_term, message.last_index, () if known is None else known.voters)
@@ -114,8 +123,11 @@ class Restored:
 
     def allows_vote(self, term: Term, last_index: Index, last_term: Term) -> bool:
         """Return whether this node may vote in `term` for a candidate whose log ends at (`last_index`, `last_term`)."""
-        if self._is_sole_voter and self._raft.listening_ticks and not self._voters():
-            return False  # a former voter may campaign before any newer one has answered
+        raft = self._raft
+        if (self._may_have_grown or (self._is_sole_voter and raft.listening_ticks)) and not (
+            self._voters() and (last_term, last_index) > (raft.log.last_term, raft.log.last)
+        ):
+            return False
         return not self.unanswered() and not self.newer_than(last_index, last_term) and self.is_new_term(term)
 
     # Catching up.
@@ -144,13 +156,11 @@ class Restored:
 
     def silent(self) -> list[NodeId]:
         """Return the other voters that have not reported their term."""
-        return sorted(self._raft.view.voting - {self._raft.node} - self._answered_at.keys())
+        return sorted(self._raft.view.voting - {self._raft.node} - self._answered)
 
     def is_term_current(self) -> bool:
         """Return whether it is certain that no forgotten vote elected a leader of a later term.
 
-        This node adopts the term of every reply, so replies from all voters prove it. So do replies from a quorum of
-        the other nodes, once any election that was in progress has timed out.
+        This node adopts the term of every reply, so replies from all voters prove it.
         """
-        raft = self._raft
-        return not self.silent() or raft.view.agreed(self._answered_at) >= 2 * raft.config.election_ticks
+        return not self.silent()
