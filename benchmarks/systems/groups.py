@@ -11,6 +11,8 @@ import msgspec
 from raftkv.codec.status import ShardStatus
 from raftkv.net.loopback import HOST, Ports
 from raftkv.polling import poll
+from raftkv.storage.disk import FOUND_ONCE_PATH, OsDisk
+from raftkv.storage.identity import identity_exists
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import call
 from raftkv_bench.systems.raftkv import Raftkv
@@ -34,7 +36,10 @@ class Groups(Raftkv):
         if node in self.added:
             at = command.index("--cluster")
             command[at : at + 2] = "--standby", "--join", f"{HOST}:{self.added[node].peer_port}"
-        return command
+            return command
+        if not identity_exists(disk := OsDisk(node.directory)):
+            (disk.root / FOUND_ONCE_PATH).touch()
+        return [*command, "--initial-cluster-state", "existing"]
 
     def node(self, name: str) -> Node:
         """Return the node called `name`, in any group."""

@@ -6,7 +6,6 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv.errors import Unavailable
-from raftkv.server.startup import founding
 from raftkv.storage.restore_marks import RESTORED_PATH
 from raftkv_cli.main import main
 from tests.backup.restored_nodes import address, run
@@ -41,16 +40,15 @@ def add_voter(site, first):
     return later
 
 
-def test_a_copy_with_a_lapsed_mark_waits_for_the_later_voter(site, monkeypatch):
+def test_a_copy_with_a_lapsed_mark_waits_for_the_later_voter(site):
     """That voter is down at first, so the result does not depend on who dials first."""
     restore_and_recover(site)
     shutil.copytree(site.root / "n1", site.root / "copy")
-    with site.node() as first:
+    with site.node(grows=True) as first:
         later = add_voter(site, first)
         later.client.set("key", "new")
     later.close()
-    monkeypatch.setattr(founding, "ANSWER_SECONDS", 60.0)
-    copy = site.node(data_dir=site.root / "copy", listens=True).start(serving=False)
+    copy = site.node(data_dir=site.root / "copy", grows=True).start(serving=False)
     with pytest.raises(Unavailable):
         copy.wait(2)
     later.start(serving=False)
@@ -59,8 +57,7 @@ def test_a_copy_with_a_lapsed_mark_waits_for_the_later_voter(site, monkeypatch):
 
 
 def test_a_lapsed_mark_goes_when_a_second_member_arrives(site):
-    """With the file, a program on the default ports takes its own second voter for another cluster."""
     restore_and_recover(site)
-    with site.node() as first:
+    with site.node(grows=True) as first:
         add_voter(site, first)
     assert not (site.root / "n1" / RESTORED_PATH).exists(), "the mark has stayed"

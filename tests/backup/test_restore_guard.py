@@ -13,7 +13,8 @@ from raftkv.codec.handshake import RestorePhase
 from raftkv.codec.origin import Origin
 from raftkv.errors import InvalidSettings
 from raftkv.net.loopback import HOST, Ports
-from raftkv.server.startup import founding, restore_guard
+from raftkv.server import server
+from raftkv.server.startup import restore_guard
 from raftkv.server.startup.preflight import check_ownership
 from raftkv.server.startup.restore_guard import RestoreGuard
 from raftkv.storage.identity import Identity
@@ -102,7 +103,7 @@ async def no_answers(guard, addresses):
 @pytest.mark.parametrize("settings", [{}, {"cluster": None, "listens": True}], ids=["asks", "is dialed"])
 def test_a_restored_node_leaves_a_working_cluster_alone(site, settings, monkeypatch):
     """It stays down while that cluster is down too, until the operator decides."""
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 3.0)
+    monkeypatch.setattr(server, "listen_seconds", lambda settings: 3.0)
     healthy = backed_up(site)
     node = restored(site, "n3", **settings)
     assert not starts(node)
@@ -118,14 +119,14 @@ def test_a_restored_node_leaves_a_working_cluster_alone(site, settings, monkeypa
 def test_a_copy_from_before_a_restored_cluster_grew_leaves_it_alone(site, monkeypatch):
     for one in backed_up(site):
         one.close()
-    first = restored(site, "n1", cluster=None, listens=True).start()
+    first = restored(site, "n1", cluster=None, listens=True, initial_cluster_state="existing").start()
     first.close()
     shutil.copytree(site.root / "restored" / "n1", site.root / "copy")
     first.start()
     later = [site.node(name, data_dir=None, join=site.peers["n1"]).start() for name in ("n2", "n3")]
     first.client.set("key", "newest")
     first.close()
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 3.0)
+    monkeypatch.setattr(server, "listen_seconds", lambda settings: 3.0)
     assert not starts(site.node("n1", data_dir=site.root / "copy", cluster=None, listens=True))
     assert [one.client.get("key") for one in later] == [b"newest"] * 2
 
@@ -137,7 +138,7 @@ def test_a_current_directory_starts_although_it_has_a_stale_restore_mark(site):
     directory, moved = site.root / "restored" / "n1", site.root / "moved"
     restored(site, "n1", cluster=None).start().close()
     shutil.copytree(directory, moved)
-    with site.node("n1", data_dir=directory) as first:
+    with site.node("n1", data_dir=directory, grows=True) as first:
         second = site.node("n2", join=site.peers["n1"]).start()
         first.client.set("key", "newest")
         assert second.client.get("key") == b"newest"

@@ -41,7 +41,12 @@ def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
         run("create", tmp_path / "backup", "--server", address(live), "--key-file", tmp_path / "key")
         live.client.set("later", "lost")
     node = restored(
-        tmp_path / "backup", tmp_path / "r1", "--key-file", tmp_path / "key.txt", max_machine_version=version
+        tmp_path / "backup",
+        tmp_path / "r1",
+        "--key-file",
+        tmp_path / "key.txt",
+        max_machine_version=version,
+        grows=True,
     )
     join = str(node._settings.peer)
     with node, node_at(tmp_path / "r2", name="r2", join=join, max_machine_version=version) as joined:
@@ -172,7 +177,7 @@ def test_the_leader_alone_makes_scheduled_backups(tmp_path):
     def complete():
         return sorted(path.parent for path in directory.glob("*/manifest.json"))
 
-    with node_at(tmp_path / "n1", **settings) as leader:
+    with node_at(tmp_path / "n1", grows=True, **settings) as leader:
         join = str(leader._settings.peer)
         with node_at(tmp_path / "n2", name="n2", join=join, standby=True, **settings | {"backup_to": tmp_path / "no"}):
             eventually(complete)

@@ -129,7 +129,7 @@ def test_a_directory_with_data_is_not_touched_and_its_writes_are_a_fork(tmp_path
 
 
 def test_the_backup_of_several_members_is_refused(tmp_path, backups):
-    with logging_node(tmp_path / "n1", backups) as first:
+    with logging_node(tmp_path / "n1", backups, grows=True) as first:
         join = str(first._settings.peer)
         with node_at(tmp_path / "n2", name="n2", join=join, standby=True) as second:
             second.client.set("key", "value")

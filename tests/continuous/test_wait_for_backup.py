@@ -54,7 +54,7 @@ def test_the_error_names_the_missing_setting_to_a_user_who_may_write(tmp_path):
 @pytest.mark.long
 def test_a_shared_follower_without_client_ports_hears_of_the_problem_and_of_the_upload(tmp_path):
     backups = tmp_path / "backups"
-    leader = logging_node(tmp_path / "n1", backups, backup_log_ms=HOUR_MS, client=None)
+    leader = logging_node(tmp_path / "n1", backups, backup_log_ms=HOUR_MS, client=None, grows=True)
     backups.write_text("not a directory")
     with leader:
         join = str(leader._settings.peer)

@@ -10,6 +10,7 @@ import raftkv
 from raftkv import Node, aio
 from raftkv.objects.syncobj import SyncObjConf
 from tests.e2e.cluster import Cluster
+from tests.growth import growing
 from tests.objects.syncobj.conftest import Counter, addresses
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
@@ -104,7 +105,10 @@ def restarted(directory, has_disk=False, **settings):
 @contextmanager
 def rejoining(directory, **settings):
     [peer] = addresses(1)
-    with new_node(directory / "host", peer=peer), restarted(directory, name="n2", join=peer, **settings) as site:
+    with (
+        new_node(directory / "host", peer=peer, **growing(directory / "host")),
+        restarted(directory, name="n2", join=peer, **settings) as site,
+    ):
         yield site
 
 

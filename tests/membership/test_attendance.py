@@ -114,7 +114,7 @@ def test_contact_with_a_follower_counts():
     group.broken = [{"n1", "n4"}, {"n2", "n4"}]
     group.run(30, "n1")
     assert group.silent_s("n1") <= 1
-    assert not group.nodes["n2"].dormant(())
+    assert not group.nodes["n2"].dormant()
 
 
 def test_a_leader_that_was_down_learns_that_the_member_was_back():
@@ -161,20 +161,15 @@ def test_a_dead_standby_is_dormant_only_under_a_leader(kind):
     group = Group(kind)
     group.kill("n4")
     group.run(6, "n1")
-    assert [node.dormant(()) for node in group.nodes.values()] == [{"n4"}] * 3
+    assert [node.dormant() for node in group.nodes.values()] == [{"n4"}] * 3
     group.run(1, None)
-    assert not group.nodes["n2"].dormant(())
+    assert not group.nodes["n2"].dormant()
 
 
 def test_a_member_that_may_rely_on_being_dialed_is_never_dormant():
-    for group, first_known in (
-        (Group(MemberKind.INITIAL), ()),
-        (Group(), ("n4",)),
-        (Group(incarnation=0), ()),
-        (Group(voters=("n1", "n2", "n4")), ()),
-    ):
+    for group in (Group(MemberKind.INITIAL), Group(incarnation=0), Group(voters=("n1", "n2", "n4"))):
         group.kill("n4")
         group.start("n2", AttendanceRecord())
         group.run(10, "n1")
         assert group.silent_s("n2") > 5
-        assert not group.nodes["n2"].dormant(first_known)
+        assert not group.nodes["n2"].dormant()

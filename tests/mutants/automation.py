@@ -63,8 +63,8 @@ def plant_in_processes(rule, scenario):
 @plant_in_processes(rules.SAFE_ADVICE, "newcomers-list-a-founder")
 def the_only_copy_is_told_to_rejoin(patch):
     """A node that refuses another cluster advises moving its own directory away."""
-    decision = meeting.Decision(meeting.Action.REFUSE, meeting.Remedy.REJOIN)
-    patch.setattr(topology, "meet", lambda own, peer, stance: decision)
+    decision = meeting.Decision(meeting.Action.REFUSE, meeting.Remedy.JOIN_EPOCH)
+    patch.setattr(topology, "meet", lambda own, peer, seeks: decision)
 
 
 @plant_in_processes(rules.NAMES_CAUSE, "majority-is-wiped")
@@ -90,8 +90,8 @@ def a_refused_member_is_not_told_to_join(patch):
     """A wiped member whose `cluster` was rewritten is told to use the same settings as the others, which it does."""
     meet = meeting.meet
 
-    def unhelpful(own, peer, stance=meeting.Stance.MEMBER):
-        return meet(own, peer, stance)._replace(remedy=meeting.Remedy.SAME_SETTINGS)
+    def unhelpful(own, peer, seeks=False):
+        return meet(own, peer, seeks=seeks)._replace(remedy=meeting.Remedy.SAME_SETTINGS)
 
     patch.setattr(meeting, "meet", unhelpful)
     patch.setattr(topology, "meet", unhelpful)

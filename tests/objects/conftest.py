@@ -12,6 +12,7 @@ import raftkv
 from raftkv import Node
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
+from tests.growth import growing
 
 MakeNode = Callable[..., Node]
 DEADLINE_SECONDS = 30
@@ -35,13 +36,17 @@ def in_node(node, call):
     return outcome.result(DEADLINE_SECONDS)
 
 
-def node_at(directory: Path | None, **settings: object) -> Node:
-    """Return a one-node cluster on free ports with a short election timeout. Without a directory it is ephemeral."""
+def node_at(directory: Path | None, *, grows: bool = False, **settings: object) -> Node:
+    """Return a one-node cluster on free ports with a short election timeout. Without a directory it is ephemeral.
+
+    If it `grows`, it lets other nodes join.
+    """
     ports = Ports.free(2)
     peer = next(
         port for port in ports.peer if not str(settings.get("client")).endswith(f":{port}")
     )  # A stopped node's client port counts as free, so avoid it explicitly.
     places = {"client": f"{HOST}:{ports.client[0]}", "peer": f"{HOST}:{peer}", "election_timeout_ms": 200}
+    places |= growing(directory) if grows else {}
     made = Node(directory, **{**places, **settings})  # type: ignore[arg-type]
     made._settings.injected.new_peer_address = "peer" not in settings
     return made

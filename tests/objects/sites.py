@@ -8,6 +8,7 @@ from raftkv.errors import RaftkvError
 from raftkv.server.settings import Address
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
+from tests.growth import growing
 from tests.server import peer_doubles
 
 SECRET = peer_doubles.SECRET
@@ -21,10 +22,14 @@ class Site:
         self.peers = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(3).peer, 1)}
         self._stack = stack
 
-    def node(self, name="n1", *, listens=False, **settings):
-        """A node that has not been started. Unless it `listens`, it founds at once, as if no member could reach it."""
+    def node(self, name="n1", *, listens=False, grows=False, **settings):
+        """A node that has not been started. Unless it `listens`, it founds at once, as if no member could reach it.
+
+        If it `grows`, it lets other nodes join.
+        """
         settings = {"client": None, "peer": self.peers[name], "secret": SECRET, "election_timeout_ms": 200, **settings}
-        node = Node(settings.pop("data_dir", self.root / name), name=name, **settings)
+        directory = settings.pop("data_dir", self.root / name)
+        node = Node(directory, name=name, **settings, **growing(directory) if grows else {})
         node._settings.injected.new_peer_address = not listens
         self._stack.callback(node.close)
         return node

@@ -44,18 +44,18 @@ def test_a_restored_node_that_never_grew_is_advised_to_restore_a_backup(site):
 
 @pytest.mark.long
 def test_a_node_that_has_had_another_member_is_advised_to_rejoin(site):
-    with site.node(), site.node("n2", join=site.peers["n1"]):
+    with site.node(grows=True), site.node("n2", join=site.peers["n1"]):
         pass
     assert error_without(site, "*/*.log").endswith(f"{MISSING_LOG_CAUSES}. {RECOVERY_ADVICE}")
 
 
 @pytest.mark.long
 def test_files_from_before_a_recovery_do_not_count_as_having_been_alone(site):
-    """The founder record ends at the recovery, and the last release kept a lapsed restore mark."""
+    """Earlier releases kept a lapsed restore mark."""
     site.node().start().close()
     words = ["recover", "--data-dir", str(site.root / "n1"), "--cluster-name", "raftkv"]
     assert CliRunner().invoke(main, words).exit_code == 0
-    with site.node(), site.node("n2", join=site.peers["n1"]):
+    with site.node(grows=True), site.node("n2", join=site.peers["n1"]):
         pass
     store_mark(OsDisk(site.root / "n1"), RESTORED_PATH, b"an earlier cluster", "")
     assert error_without(site, "*/*.log").endswith(RECOVERY_ADVICE)

@@ -1,7 +1,5 @@
 """A node that was told of no cluster joins none, and runs although its default ports are taken."""
 
-import dataclasses
-import shutil
 import socket
 
 import pytest
@@ -9,7 +7,6 @@ import pytest
 import raftkv
 from raftkv.embedded.node import _DefaultAddress
 from raftkv.errors import InvalidSettings
-from raftkv.server.startup import founding
 from tests.objects.sites import site_at
 
 
@@ -42,36 +39,15 @@ def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
 
 
 @pytest.mark.long
-def test_a_node_does_not_join_a_cluster_that_dials_its_default_port(site, monkeypatch):
+def test_a_node_does_not_join_a_cluster_that_dials_its_default_port(site):
     """That cluster's n1 is down. Nor does it stop the node at a later start."""
-    site.node("n2", secret=None).start()
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial
+    site.node("n2", secret=None, grows=True).start()
     site.node(secret=None, join=site.peers["n2"], standby=True).start().close()
-    command = bare(site)
-    command._settings = dataclasses.replace(command._settings, standalone=True, default_ports=(), called=str)
-    with pytest.raises(InvalidSettings, match="stopped member"):  # as a bare `raftkv node`, which cannot move
-        command.start()
     for count in (1, 2):
         with bare(site) as node:
             assert (node.client.incr("starts"), len(node.status().nodes)) == (count, 1)
 
 
-@pytest.mark.long
-def test_a_founder_that_lost_its_data_founds_no_second_cluster(site, monkeypatch):
-    """Not even on other ports."""
-    with bare(site):
-        site.node("n2", secret=None, join=site.peers["n1"], standby=True).start()
-    shutil.rmtree(site.root / "bare")
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)  # it ends with the first dial
-    with occupy(site.peers["n3"]), pytest.raises(InvalidSettings, match="has lost its data"), bare(site):
-        pass
-
-
-def test_an_address_that_others_rely_on_is_kept(site):
-    """The program has given it, or another member knows it."""
+def test_an_address_that_the_program_has_given_is_kept(site):
     with occupy(site.peers["n1"]), pytest.raises(InvalidSettings, match="in use"):
         bare(site, peer=site.peers["n1"]).start()
-    with bare(site):
-        site.node("n2", secret=None, join=site.peers["n1"], standby=True).start().close()
-    with occupy(site.peers["n1"]), pytest.raises(InvalidSettings, match="in use"):
-        bare(site).start()

@@ -1,19 +1,19 @@
 """A node that bootstraps alone never silently forms a second cluster, and a stray node cannot stop an established one."""
 
-import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from click.testing import CliRunner
 from structlog.testing import capture_logs
 
-from raftkv.errors import InvalidSettings, RaftkvError, Unavailable
+from raftkv.errors import InvalidSettings, Unavailable
 from raftkv.server.startup import founding
-from raftkv.storage.disk import OsDisk
-from raftkv.storage.founder_record import FOUNDER_PATH, FounderRecord, load_founder_record
-from raftkv.storage.identity import load_identity
-from raftkv.storage.start_record import HISTORY_PATH
+from raftkv.storage.disk import FOUND_ONCE_PATH, OsDisk
+from raftkv.storage.identity import load_identity, read_identity
+from raftkv.storage.restore_marks import REFUSED_PATH
 from raftkv_cli.devcluster.processes import HOST, Ports
+from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at
 
 
@@ -23,77 +23,105 @@ def site(tmp_path, own_logging):
         yield made
 
 
-def change(node, *words):
-    """Change the membership through `node`, which leads."""
-
-    def accepted():
-        try:
-            node.client.execute("RAFTKV.CHANGE", str(status(node)["configuration"]), *words)
-        except RaftkvError:
-            return False
-        return True
-
-    eventually(accepted)
-    eventually(lambda: not status(node)["changing"])
+def listen_for(monkeypatch, seconds):
+    monkeypatch.setattr(founding, "listen_seconds", lambda settings: seconds)
 
 
-def status(node):
-    return json.loads(node.client.execute("RAFTKV.STATUS"))
-
-
-def grow_and_shrink(site):
-    """A founder that has had n2 as a member, is alone again, and has compacted that out of its log."""
-    node = site.node(compact_entries=1).start()
-    change(node, "add", f"n2={site.peers['n2']}")
-    change(node, "remove", "n2")
-    with capture_logs() as logs:
-        eventually(lambda: serves(node) and sum(event["event"] == "log_compacted" for event in logs) > 1)
-    return node
+def run(*words):
+    return CliRunner().invoke(main, list(map(str, words)))
 
 
 @pytest.mark.long
-def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, monkeypatch):
-    """It is restarted with its old settings, and takes the old cluster's id instead of drawing one."""
-    monkeypatch.setattr(
-        founding, "LOOPBACK_LISTEN_SECONDS", 10.0
-    )  # it ends with the first dial, however busy the machine is
-    with site.node():
+def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site):
+    with site.node(), pytest.raises(Unavailable, match='Give n1 initial_cluster_state = "existing"'):
+        site.node("n2", join=site.peers["n1"], standby=True, timeout=2).start()
+    site.node(initial_cluster_state="existing").start()
+    assert serves(site.node("n2", join=site.peers["n1"], standby=True).start())
+
+
+@pytest.mark.long
+def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
+    with site.node(grows=True):
+        site.node("n2", join=site.peers["n1"], standby=True).start()
+    assert not (site.root / "n1" / FOUND_ONCE_PATH).exists()
+    peer, client = site.peers["n1"], site.peers["n3"]
+    with capture_logs() as logs:
+        assert serves(site.node(client=client).start())
+    assert "settings_outgrown" in [event["event"] for event in logs]
+    check = ("config", "check", "--name", "n1", "--data-dir", site.root / "n1", "--client", client, "--peer", peer)
+    for result in run("doctor", "--server", client), run(*check, "--cluster", f"n1={peer}"):
+        assert (result.exit_code, "second cluster without n2" in result.output) == (1, True)
+    assert run(*check, "--cluster", f"n1={peer}", "--initial-cluster-state", "existing").exit_code == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("state", ["new", "existing"])
+def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, state, monkeypatch):
+    """It takes the old cluster's id instead of drawing one, even if it has got its first settings back."""
+    with site.node(grows=True):
         site.node("n2", join=site.peers["n1"], standby=True).start()
     cluster = load_identity(OsDisk(site.root / "n1")).cluster_id
     shutil.rmtree(site.root / "n1")
-    site.node(listens=True).start(serving=False).close()
-    assert load_identity(OsDisk(site.root / "n1")).cluster_id == cluster
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("declared", [False, True])
-def test_a_copy_from_before_the_cluster_grew_does_not_lead_alone(site, monkeypatch, declared):
-    """The copy lists no other voter, so only the dials of the later members reveal that it is old."""
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)
-    site.node().start().close()
-    shutil.copytree(site.root / "n1", site.root / "copy")
-    with site.node():
-        site.node("n2", join=site.peers["n1"], standby=True).start()
-    if declared:  # like a machine snapshot, these files show no sign of having been copied
-        (site.root / "copy" / HISTORY_PATH).unlink()
-    with pytest.raises(InvalidSettings, match=r"n2 .* restored from an old copy"):
-        site.node(data_dir=site.root / "copy", restored=declared, listens=True).start()
+    listen_for(monkeypatch, 30.0 if state == "new" else 0.0)
+    site.node(initial_cluster_state=state).start(serving=False)
+    eventually(lambda: read_identity(OsDisk(site.root / "n1")).cluster_id == cluster)
 
 
 @pytest.mark.long
 def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
     """It founds none either."""
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 10.0)
-    with site.node(cluster_name="production"):
+    with site.node(cluster_name="production", grows=True):
         site.node("n2", join=site.peers["n1"], standby=True).start()
-    with pytest.raises(InvalidSettings, match="member of the cluster production"):
-        site.node(data_dir=None, listens=True).start()
+    listen_for(monkeypatch, 30.0)
+    with pytest.raises(InvalidSettings, match="another cluster counts it as a member"):
+        site.node(data_dir=None).start()
+
+
+@pytest.mark.long
+def test_a_stopped_founder_serves_again_only_when_the_operator_says_so(site):
+    """Restarts by a supervisor do not let it serve in between, and its data stays."""
+    founder = site.node().start()
+    founder.client.set("key", "value")
+    site.dial()
+    eventually(lambda: founder._run._stopped)
+    founder.close()
+    with pytest.raises(InvalidSettings, match="founded a cluster alone"):
+        founder.start(serving=False)
+    (site.root / "n1" / REFUSED_PATH).unlink()
+    assert founder.start().client.get("key") == b"value"
+
+
+@pytest.mark.long
+def test_a_stray_node_does_not_stop_a_founder_that_has_another_member(site):
+    node = site.node().start()
+    site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start()
+    site.dial()
+    assert serves(node), "a stray node has stopped a healthy cluster"
+
+
+@pytest.mark.long
+def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(site):
+    with site.node() as node:
+        node.client.set("key", "value")
+    with pytest.raises(InvalidSettings, match="n2, n3, which it has never known"):
+        site.node(cluster=site.peers).start()
+    with pytest.raises(InvalidSettings, match="cannot join"):
+        site.node(join=site.peers["n2"]).start()
+    assert site.node(join=site.peers["n1"]).start().client.get("key") == b"value"
+
+
+@pytest.mark.long
+def test_settings_may_name_other_members_once_there_has_been_one(site):
+    with site.node() as node:
+        site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start().close()
+        eventually(lambda: len(node.status().nodes) == 1)
+    assert serves(site.node(cluster=site.peers).start())
 
 
 @pytest.mark.long
 def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
     """A node that asks to join while the founder listens is not taken for an existing cluster."""
-    joining = site.node("n2", join=site.peers["n1"], standby=True)
+    joining = site.node("n2", data_dir=None, join=site.peers["n1"], standby=True)
     with ThreadPoolExecutor(1) as pool:
         started = pool.submit(joining.start)
         site.node(listens=True).start().client.set("key", "value")
@@ -112,31 +140,8 @@ def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
     site.dial()
     assert not serves(node), "a second cluster goes on serving"
     eventually(lambda: node._run._stopped)
-    with pytest.raises(Unavailable, match=r"n9 .* another cluster.*member replace n1"):
+    with pytest.raises(Unavailable, match=r"another cluster.*n9 .*member replace n1"):
         _ = node.client
-    node.close()
-    assert load_founder_record(OsDisk(site.root / "n1")).contested
-
-
-@pytest.mark.long
-def test_a_stopped_founder_serves_again_only_when_the_other_cluster_is_gone(site, monkeypatch):
-    """Restarts by a supervisor do not let it serve in between, and its data stay."""
-    with site.node():
-        member = site.node("n2", join=site.peers["n1"], standby=True).start()
-    member.close()
-    shutil.rmtree(site.root / "n1")
-    founder = site.node().start()
-    founder.client.set("key", "value")
-    member.start(serving=False)
-    eventually(lambda: founder._run._stopped)
-    founder.close()
-    monkeypatch.setattr(founding, "NETWORK_LISTEN_SECONDS", 10.0)
-    with pytest.raises(InvalidSettings, match="another cluster"):
-        founder.start(serving=False)
-    member.close()
-    monkeypatch.setattr(founding, "NETWORK_LISTEN_SECONDS", 0.01)
-    assert founder.start().client.get("key") == b"value"
-    assert not load_founder_record(OsDisk(site.root / "n1")).contested
 
 
 def test_a_caller_without_the_secret_or_the_name_stops_nothing(site):
@@ -146,68 +151,6 @@ def test_a_caller_without_the_secret_or_the_name_stops_nothing(site):
     assert serves(node), "a stray node has stopped a healthy cluster"
     site.dial(meaning="n2")
     assert serves(node), "a stray node has stopped a healthy cluster"
-
-
-@pytest.mark.long
-def test_a_stray_node_does_not_stop_a_cluster_that_has_shrunk_to_one(site):
-    """The founder remembers its former member across compaction and restarts."""
-    node = grow_and_shrink(site)
-    site.dial()
-    assert serves(node), "a stray node has stopped a healthy cluster"
-    node.close()
-    node.start()
-    site.dial()
-    assert serves(node), "a stray node has stopped a healthy cluster"
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("damage", [b"", b"raftkvFR not a record"])
-def test_a_founder_whose_history_is_unknown_goes_on_and_warns(site, damage):
-    """So it is with a compacted directory of release 0.1.0, which has no founder record."""
-    grow_and_shrink(site).close()
-    record = site.root / "n1" / FOUNDER_PATH
-    record.write_bytes(damage) if damage else record.unlink()
-    with capture_logs() as logs:
-        node = site.node(cluster=site.peers).start()
-    assert "members_ignored" in [event["event"] for event in logs]
-    site.dial()
-    assert serves(node)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("recorded", [True, False])
-def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(site, recorded):
-    """So does one of release 0.1.0, which has no founder record, while its log is complete."""
-    with site.node() as node:
-        node.client.set("key", "value")
-    if not recorded:
-        (site.root / "n1" / FOUNDER_PATH).unlink()
-    with pytest.raises(InvalidSettings, match="n2, n3, which it has never known"):
-        site.node(cluster=site.peers).start()
-    with pytest.raises(InvalidSettings, match="cannot join"):
-        site.node(join=site.peers["n2"]).start()
-    assert site.node(join=site.peers["n1"]).start().client.get("key") == b"value"
-
-
-@pytest.mark.long
-def test_settings_may_still_name_a_removed_member(site):
-    """Only names that the directory has never known are refused."""
-    grow_and_shrink(site).close()
-    assert load_founder_record(OsDisk(site.root / "n1")) == FounderRecord(("n1", "n2"))
-    with pytest.raises(InvalidSettings, match="names n3, which it has never known"):
-        site.node(cluster=site.peers).start()
-    assert serves(site.node(cluster={name: site.peers[name] for name in ("n1", "n2")}).start())
-
-
-@pytest.mark.parametrize("compact_entries", [1, 10_000])
-def test_a_founder_whose_standby_has_left_only_warns_of_new_names(site, compact_entries):
-    """Under 0.9.0 the standby stayed a member, so the founder started with any `cluster`."""
-    with site.node(compact_entries=compact_entries) as node:
-        site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start().close()
-        eventually(lambda: [member["name"] for member in status(node)["nodes"]] == ["n1"])
-    with capture_logs() as logs:
-        assert serves(site.node(cluster=site.peers).start())
-    assert [event["members"] for event in logs if event["event"] == "members_ignored"] == [["n2", "n3"]]
 
 
 @pytest.mark.parametrize("advertised", [None, "db.example:7001"])

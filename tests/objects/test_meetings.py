@@ -12,11 +12,8 @@ from raftkv import Node
 from raftkv.admin.diagnosis.checks import CHECKS
 from raftkv.admin.diagnosis.survey import Survey, missing_quorum
 from raftkv.codec.status import ClusterStatus
-from raftkv.errors import InvalidSettings
 from raftkv.membership.join import JoinProtocol
 from raftkv.server.startup import founding
-from raftkv.storage.disk import OsDisk
-from raftkv.storage.founder_record import load_founder_record
 from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at
 
@@ -39,9 +36,9 @@ def doctor(node):
     return "\n".join(f"{one.problem}: {one.next_step}" for one in CHECKS["quorum"](survey))
 
 
-def start_pair(site):
+def start_pair(site, **settings):
     cluster = {name: site.peers[name] for name in ("n1", "n2")}
-    return [site.node(name, cluster=cluster).start(serving=False) for name in cluster]
+    return [site.node(name, cluster=cluster, **settings).start(serving=False) for name in cluster]
 
 
 def start_reader(site, name):
@@ -65,27 +62,19 @@ def test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised(site):
     )
     assert serves(founder), "an empty node has stopped the only copy"
     founder.close()
-    assert serves(site.node(restored=True, listens=True).start())
+    with site.node(restored=True, listens=True) as copy:
+        assert serves(copy)
+    site.node(grows=True).start()
     newcomer.close()
     assert site.node("n2", join=site.peers["n1"]).start().client.get("key") == b"value"
 
 
-def test_an_empty_founder_forms_a_cluster_with_a_newcomer_unless_its_cluster_must_exist(site, monkeypatch):
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 1.0)
-    newcomer = site.node("n2", cluster={name: site.peers[name] for name in ("n1", "n2")}).start(serving=False)
-    with pytest.raises(InvalidSettings):
-        site.node(listens=True, initial_cluster_state="existing").start()
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 3.0)
-    site.node(listens=True).start().client.set("key", "value")
-    assert newcomer.client.get("key") == b"value"
-
-
 def test_both_sides_of_a_second_cluster_report_what_each_holds(site):
-    founder = site.node().start()
+    founder = site.node(grows=True).start()
     survivor = site.node("n3", join=site.peers["n1"], standby=True).start()
     survivor.close()
     wipe(site, founder)
-    founder = site.node().start()
+    founder = site.node(grows=True).start()
     site.node("n2", join=site.peers["n1"], standby=True).start()
     with capture_logs() as logs:
         survivor.start(serving=False)
@@ -112,12 +101,12 @@ def test_both_nodes_of_a_pair_report_the_wiped_one(site):
 
 @pytest.mark.parametrize("ephemeral", [False, True])
 def test_wiped_voters_name_the_standby_that_has_the_data(site, ephemeral):
-    voters = start_pair(site)
+    voters = start_pair(site, grows=True)
     directory = None if ephemeral else site.root / "n3"
     standby = site.node("n3", data_dir=directory, join=site.peers["n1"], standby=True).start()
     wipe(site, *voters)
+    voters = start_pair(site)
     for voter in voters:
-        voter.start(serving=False)
         eventually(lambda voter=voter: "n3 holds" in status(voter).waiting)
     eventually(
         lambda: all([one.role for one in status(node).nodes[:2]] == ["not_admitted"] * 2 for node in (*voters, standby))
@@ -139,15 +128,6 @@ def test_a_node_that_waits_to_be_admitted_advises_no_recovery(site, monkeypatch)
     joining = site.node("n2", join=site.peers["n1"]).start(serving=False)
     eventually(lambda: status(joining).node("n1").role == "leader")
     assert status(joining).waiting == ""
-
-
-def test_a_founder_remembers_a_limited_number_of_members(site, monkeypatch):
-    """It then knows no history at all, so that it refuses no settings for naming a member that it has forgotten."""
-    monkeypatch.setattr(founding, "MAX_REMEMBERED_MEMBERS", 1)
-    with site.node():
-        site.node("n2", join=site.peers["n1"], standby=True).start()
-    assert load_founder_record(OsDisk(site.root / "n1")) is None
-    assert serves(site.node(cluster=site.peers).start())
 
 
 def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_found_once_it_has_ended(site):
@@ -182,20 +162,20 @@ def test_a_node_that_joins_listed_callers_does_not_join_a_reader(site, monkeypat
 
 
 def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, monkeypatch):
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 2.0)
     founder = site.node().start()
     reader = start_reader(site, "n2")
+    monkeypatch.setattr(founding, "listen_seconds", lambda settings: 2.0)
     wipe(site, founder)
     with capture_logs() as logs, ThreadPoolExecutor(1) as pool:
         started = pool.submit(site.node(listens=True).start)
-        eventually(lambda: any("read-only node n2 holds" in event.get("reason", "") for event in logs))
+        eventually(lambda: any("n2 holds" in event.get("reason", "") for event in logs))
         assert not started.done()
         reader.close()
         assert serves(started.result())
 
 
 def test_a_wiped_founder_does_not_wait_for_a_reader_that_never_got_any_data(site, monkeypatch):
-    monkeypatch.setattr(founding, "LOOPBACK_LISTEN_SECONDS", 2.0)
+    monkeypatch.setattr(founding, "listen_seconds", lambda settings: 2.0)
     one, two = start_pair(site)
     eventually(lambda: serves(one))
     two.close()

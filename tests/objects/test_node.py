@@ -259,7 +259,7 @@ def test_a_node_joins_and_may_be_removed(make_node: MakeNode) -> None:
     """A node that joins has the state when it has started; one that is removed says so to its program."""
     port = Ports.free(1).peer[0]
     with (
-        make_node("first", peer=f"{HOST}:{port}") as first,
+        make_node("first", peer=f"{HOST}:{port}", grows=True) as first,
         make_node("second", name="n2", join=f"{HOST}:{port}") as second,
     ):
         ReplicatedDict(first, "settings")["colour"] = "blue"

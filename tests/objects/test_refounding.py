@@ -10,7 +10,7 @@ import raftkv
 from raftkv.backup.archive import Backup
 from raftkv.backup.location import locate
 from raftkv.backup.restore import Target, restore
-from raftkv.errors import InvalidSettings, Unavailable
+from raftkv.errors import Unavailable
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.set_aside import SET_ASIDE_PREFIX
@@ -174,8 +174,8 @@ def test_an_existing_cluster_is_not_founded_again(site):
 
 def test_a_sole_member_of_an_existing_cluster_does_not_start_empty(site):
     """With its data, it starts as usual."""
-    with pytest.raises(InvalidSettings, match="holds no data"):
-        site.node(initial_cluster_state="existing").start()
+    with pytest.raises(Unavailable, match="holds no data"):
+        site.node(initial_cluster_state="existing", timeout=0.5).start()
     site.node().start().close()
     assert serves(site.node(initial_cluster_state="existing").start())
 

@@ -8,7 +8,6 @@ import pytest
 
 from raftkv import Node
 from raftkv.errors import Unavailable
-from raftkv.server.startup import founding
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.waiting import wait_until
 
@@ -48,7 +47,7 @@ def test_a_copy_from_when_the_ephemeral_voters_were_closed_catches_up(make_node,
     peers = dict(zip(("n1", "n2", "n3", "n4", "n5"), (f"{HOST}:{port}" for port in Ports.free(5).peer), strict=True))
 
     def with_disk(directory):
-        return make_node(directory, name="n1", client=None, peer=peers["n1"])
+        return make_node(directory, name="n1", client=None, peer=peers["n1"], grows=True)
 
     def ephemeral(name):
         return Node(None, name=name, client=None, peer=peers[name], join=peers["n1"])
@@ -87,7 +86,7 @@ def member(make_node, tmp_path, peers):
 @pytest.mark.long
 def test_a_copy_polls_a_later_voter_that_it_does_not_know(member, peers):
     """That voter has no majority, and does not campaign while the copy listens, so only a poll reveals it."""
-    with member("n1", "data") as original:
+    with member("n1", "data", grows=True) as original:
         later = member("n2", "later", join=peers["n1"], election_timeout_ms=4_000).start()
         wait_until("the second vote", lambda: all(one.membership == "voter" for one in original.status().nodes))
         later.client.set("key", "new")
@@ -95,8 +94,19 @@ def test_a_copy_polls_a_later_voter_that_it_does_not_know(member, peers):
 
 
 @pytest.mark.long
-def test_a_start_that_times_out_while_a_copy_listens_does_not_advise_trusting_it(member, monkeypatch):
-    monkeypatch.setattr(founding, "ANSWER_SECONDS", 60.0)
-    with pytest.raises(Unavailable, match="longer timeout") as raised:
-        member("n1", "copy", timeout=2).start()
-    assert "trust_copy" not in str(raised.value)
+def test_a_copy_of_a_sole_voter_that_may_have_grown_waits_until_it_is_trusted(member):
+    with pytest.raises(Unavailable, match="added since the copy") as raised:
+        member("n1", "copy", initial_cluster_state="existing", timeout=1).start()
+    [code] = re.findall(r'trust_copy="(.+)"', str(raised.value))
+    assert member("n1", "copy", initial_cluster_state="existing", trust_copy=code).start().client.get("key") == b"old"
+
+
+@pytest.mark.long
+def test_restored_raises_a_new_alarm_that_an_earlier_code_does_not_end(member):
+    """A snapshot from the wait brings back the earlier alarm with its code."""
+    codes = [None]
+    for _ in range(2):
+        with pytest.raises(Unavailable) as raised:
+            member("n1", "data", grows=True, restored=True, trust_copy=codes[-1], timeout=1).start()
+        codes += re.findall(r'trust_copy="(.+)"', str(raised.value))
+    assert len(set(codes)) == 3

@@ -38,9 +38,9 @@ def answer(sender, term, last_term, last_index, voters=("n1", "n2", "n3"), incar
     return PreVoteResponse(sender, "n1", term, incarnation or INCARNATIONS[sender], POLL_TERM, False, 0, report)
 
 
-def sole_voter(*learners):
+def sole_voter(*learners, may_have_grown=False):
     """Return the copy of a sole voter that has just started."""
-    config = replace(TEST_CONFIG, old_copy_ticks=WAIT)
+    config = replace(TEST_CONFIG, listen_ticks=WAIT - TEST_CONFIG.forming_ticks, may_have_grown=may_have_grown)
     raft = restored(1, config=config, configuration=formed("n1", learners=learners))
     raft.look_for_leader()
     return raft
@@ -116,6 +116,14 @@ def test_a_sole_voter_waits_before_it_elects_itself():
     assert raft.role is Role.LEADER
 
 
+def test_a_sole_voter_whose_cluster_may_have_grown_waits_for_a_newer_member():
+    raft = sole_voter(may_have_grown=True)
+    ticks(raft, 10 * WAIT)
+    assert raft.role is Role.FOLLOWER
+    hears(raft, answer("n2", 1, 1, 9, voters=("n1", "n2")))
+    assert votes(raft, 2, 1, 9)
+
+
 def test_a_sole_voter_waits_before_it_votes_for_a_former_voter():
     """n2 does not know that its demotion was committed, nor that voters were added since."""
     raft = sole_voter("n2")
@@ -130,7 +138,9 @@ def test_a_sole_voter_votes_at_once_when_the_newer_voters_have_answered():
 
 
 def test_a_sole_voter_that_is_not_marked_does_not_wait():
-    raft = bare(1, config=replace(TEST_CONFIG, old_copy_ticks=WAIT), configuration=formed("n1"))
+    raft = bare(
+        1, config=replace(TEST_CONFIG, listen_ticks=WAIT - TEST_CONFIG.forming_ticks), configuration=formed("n1")
+    )
     raft.look_for_leader()
     ticks(raft, HEARTBEAT)
     assert raft.role is Role.LEADER
@@ -222,8 +232,8 @@ def test_an_idle_leader_is_asked_for_an_append():
 
 
 @pytest.mark.parametrize("compacted", [False, True])
-def test_a_leader_catches_the_copy_up_while_a_voter_is_down(compacted):
-    """The leader's match index is beyond the copy's log, and n5 never answers."""
+def test_a_leader_catches_the_copy_up_but_it_counts_only_once_every_voter_has_answered(compacted):
+    """The leader's match index is beyond the copy's log."""
     network = Network(FIVE)
     network.elect("n1")
     n1, n2 = network["n1"], network["n2"]
@@ -238,8 +248,11 @@ def test_a_leader_catches_the_copy_up_while_a_voter_is_down(compacted):
     n2.start()
     n2.raft.mark_old_copy()
     run(network, 3)
-    assert n2.raft.counts
     assert n2.machine == n1.machine
+    assert not n2.raft.counts
+    network["n5"].start()
+    run(network, 3)
+    assert n2.raft.counts
 
 
 @pytest.mark.parametrize("names", [("n1",), ("n1", "n2"), ("n1", "n2", "n3")])

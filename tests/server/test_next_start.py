@@ -99,7 +99,7 @@ def test_a_new_secret_is_accepted_and_tried_on_the_peers(site):
 @pytest.mark.parametrize("own", [{"secret": NEW}, {"secret": b"x" * 16, "second_secret": SECRET}])
 def test_nodes_need_only_one_secret_in_common(site, own):
     """Each dials the other."""
-    site.node(second_secret=NEW).start()
+    site.node(second_secret=NEW, grows=True).start()
     assert serves(site.node("n2", join=site.peers["n1"], standby=True, **own).start())
 
 

@@ -23,7 +23,10 @@ class ShardedCluster(Cluster):
         self._directory, self._extra = directory, extra
         self.groups = {HOME: list(self.names)}
         self._founders = ",".join(f"{spec.name}={spec.peer}" for spec in self.nodes.specs)
-        self.nodes.specs = [replace(spec, extra=(*extra, "--cluster", self._founders)) for spec in self.nodes.specs]
+        self.nodes.specs = [
+            replace(spec, extra=(*extra, "--cluster", self._founders, "--initial-cluster-state", "existing"))
+            for spec in self.nodes.specs
+        ]
 
     @property
     def url(self) -> str:

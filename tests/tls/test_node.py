@@ -15,6 +15,7 @@ from raftkv.net.loopback import HOST, Ports
 from raftkv.testing import Cluster
 from raftkv.tls.authority import issue, load_authority, write_new_files
 from raftkv_cli.polling import wait_until
+from tests.growth import growing
 from tests.tls.certificates import settings_for, write_certificates
 from tests.tls.nodes import node_on
 
@@ -174,6 +175,7 @@ def test_a_cluster_switches_to_tls_one_node_at_a_time(certs, tmp_path):
     with ExitStack() as stack:
 
         def start(number, **settings):
+            settings |= growing(tmp_path / str(number)) if "cluster" in settings else {}
             node = node_on(ports, number, tmp_path / str(number), compact_entries=5, **settings)
             stack.callback(node.close)
             return node.start(serving=False)

@@ -30,7 +30,9 @@ class Mixed:
     def __init__(self, site):
         self.server = f"{HOST}:{Ports.free(1).client[0]}"
         self.nodes = {
-            name: site.node(name, cluster=site.peers, client=client, election_timeout_ms=1000).start(serving=False)
+            name: site.node(name, cluster=site.peers, client=client, election_timeout_ms=1000, grows=True).start(
+                serving=False
+            )
             for name, client in (("n1", self.server), ("n2", None), ("n3", None))
         }
         self.lead("n1")

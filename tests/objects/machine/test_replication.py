@@ -571,7 +571,7 @@ def test_no_exception_of_a_command_stops_the_machine(node: Node) -> None:
 def test_a_machine_waits_for_no_node_that_is_gone(make_node: MakeNode) -> None:
     """Whatever its client wants of writes: a command that is on too few nodes has still come to something, which its caller must hear; and
     the journal must not grow until the last node is back."""
-    with make_node() as node:
+    with make_node(grows=True) as node:
         with make_node("standby", name="n2", join=str(node._settings.peer), standby=True):
             pass
         with raftkv.connect(node.url) as client, Bank.replicated(client.writing("all"), "all") as bank:
