@@ -11,7 +11,7 @@ from raftkv.backup.location import locate
 from raftkv.backup.manifest import MANIFEST_FILE
 from raftkv.backup.retention import BackupSet, name_of
 from raftkv.errors import BackupError
-from tests.backup.samples import CLUSTER_ID, backed_up, filled, pages_of, source_of
+from tests.backup.samples import CLUSTER_ID, PASSPHRASE, backed_up, filled, pages_of, source_of
 
 STORE = filled().store
 
@@ -117,3 +117,11 @@ def test_opening_the_destination_names_the_newest_scheduled_backup_of_each_clust
         Backup(locate(str(tmp_path)))
     named = [part.split()[0].rstrip(")") for part in str(raised.value).split(f"{tmp_path}/")[1:]]
     assert named == [newest, name_of(other)]
+
+
+def test_no_plain_backup_follows_an_encrypted_one(tmp_path):
+    plain, encrypted = add(tmp_path, 1000), source_of(STORE, 2000)
+    BackupSet(locate(str(tmp_path)), "raftkv", CLUSTER_ID).add(encrypted, pages_of(STORE), PASSPHRASE)
+    with pytest.raises(BackupError, match="passphrase"):
+        add(tmp_path, 3000)
+    assert sorted(path.name for path in tmp_path.iterdir()) == [name_of(plain), name_of(encrypted)]

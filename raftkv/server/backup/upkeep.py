@@ -2,6 +2,8 @@
 
 These steps list the destination, which can take long. They run in the thread of the backup schedule, and delay no upload.
 Only that thread changes the fields here; what it shares with the uploader is in `BackupPosition`.
+
+It also decides whether the node may upload at all: not from an outdated directory, nor without a needed passphrase.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
 from raftkv.backup.at_exit import only_child_reaches
@@ -16,15 +19,17 @@ from raftkv.backup.manifest import Source
 from raftkv.backup.retention import name_of
 from raftkv.continuous.header import Ancestor, Header
 from raftkv.continuous.position import BackupPosition, Mark
-from raftkv.continuous.requests import Audit, FindFork, Has, IsListed, Open, Prune
+from raftkv.continuous.requests import Audit, CheckPlain, FindFork, FindHeir, Has, IsListed, Open, Preload, Prune
 from raftkv.continuous.worker import Worker
-from raftkv.errors import BackupError
+from raftkv.errors import BackupError, RaftkvError
 from raftkv.replica.replica import Replica
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.schedule import RETRY_MS, VANISHED, BackupSchedule
 from raftkv.server.settings import NodeSettings
 
 TIMEOUT_S = 60.0
+START_TIMEOUT_S = 3.0
+"""How long a start on a directory with data waits for a silent store."""
 AUDIT_EVERY_S = 600.0
 """How often a growing log is checked, in case that files have been deleted or another cluster has appeared."""
 FORK_CHECKS_S: Final = (0, 10, 40, 160)
@@ -43,6 +48,7 @@ class LogUpkeep:
     Args:
         ancestors: the cluster's line of descent, if this node was restored.
         describe: returns the source of the current state, on the event loop.
+        may_be_outdated: whether a later run may have restored the backup since the directory was last used.
 
     Attributes:
         fork: why a restore would not choose this log by itself, or empty.
@@ -60,8 +66,11 @@ class LogUpkeep:
         schedule: BackupSchedule,
         ancestors: tuple[Ancestor, ...],
         describe: Callable[[], Source],
+        *,
+        may_be_outdated: bool = False,
     ) -> None:
         self.settings = settings
+        self.may_be_outdated = may_be_outdated
         self.position = BackupPosition()
         self.on_change: Callable[[], None] = lambda: None
         self.fork = self._failure = ""
@@ -117,8 +126,48 @@ class LogUpkeep:
         self._backup_requested.set()
         self._schedule.wake()
 
+    def check_before_serving(self, is_stopping: Callable[[], bool]) -> None:
+        """Raise `BackupError` if the directory is outdated. If the store fails, the first upload asks again. It blocks."""
+        with closing(self.new_worker(START_TIMEOUT_S, is_stopping)) as worker:
+            try:
+                worker.call(Preload())
+                refusal = self._why_outdated(worker)
+            except RaftkvError as error:
+                reason = (
+                    f"the node starts with its data, and stops if a later run turns out to have continued it: {error}"
+                )
+                self._events.warning("restore_warning", reason=reason)
+                return
+        if refusal is not None:
+            raise refusal
+
+    def _why_outdated(self, worker: Worker) -> BackupError | None:
+        self._connect(worker)
+        if heir := worker.call(FindHeir(self._schedule.identity.incarnation)):
+            return BackupError(
+                f"{self.settings.data_dir} is outdated: a later run has restored its backup, and continued it as {heir}. "
+                "Move the directory away, and the next start restores the newest state. To continue with the "
+                "directory's data instead, give the node a new, empty backup_to"
+            )
+        self.may_be_outdated = False
+        return None
+
+    def _connect(self, worker: Worker) -> None:
+        """Prepare `worker` for requests that only read."""
+        header = Header(self._loop.on_loop(self._describe), self._ancestors)
+        worker.call(Open(header, must_exist=self.settings.restore_if_empty, writes_header=False))
+
+    def _stop_if_outdated(self, worker: Worker) -> None:
+        if self.may_be_outdated and (refusal := self._why_outdated(worker)) is not None:
+            self._loop.stop_node(refusal)
+            raise refusal
+
     def open(self, worker: Worker) -> None:
-        """Open the node's log in `worker`, and notice whether a mount has gone or returned. It blocks."""
+        """Open the node's log in `worker`, and notice whether a mount has gone or returned. It blocks.
+
+        It raises `BackupError` if the node must not upload there.
+        """
+        self._stop_if_outdated(worker)
         position, tip = self.position, self.position.mark.tip
         header = self.header = Header(self._loop.on_loop(self._describe), self._ancestors)
         has_name = bool(header.source.founding or header.ancestors)  # the founding id will be part of it
@@ -129,6 +178,8 @@ class LogUpkeep:
             has_vanished = not worker.call(Has({tip}))
             if has_vanished and position.destination_vanished(tip):
                 self._events.error("backups_vanished", reason=VANISHED)
+        if self.settings.backup_key is None:
+            worker.call(CheckPlain())
         if has_name:
             self._check_listing(worker)
 
@@ -178,6 +229,15 @@ class LogUpkeep:
 
     def needs_backup(self) -> bool:
         return self._needs_backup
+
+    def check_location(self) -> None:
+        try:
+            self._stop_if_outdated(self._worker)
+            if self.settings.backup_key is None and not self.position.is_based:  # `BackupSet` sees only full backups
+                self._connect(self._worker)
+                self._worker.call(CheckPlain())
+        finally:
+            self._worker.free_memory()
 
     def _audit_and_prune(self) -> None:
         self._audited = self.position.mark

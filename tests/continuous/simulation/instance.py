@@ -61,6 +61,7 @@ class Instance:
         self.events, self.logged = self, []
         self.uploader = self.failure = self._clock_base_ms = None
         self.halted = self.has_started = self.has_closed = False
+        self._may_be_outdated = disk is not None and not life.settings.take_over
         self.last_write = 0
         self._scheduler.spawn(self._start, self.process)
 
@@ -71,15 +72,21 @@ class Instance:
     def kill(self):
         self.process.is_alive = False
 
+    def fail(self, error):
+        self._end_with(error)
+
+    def _end_with(self, error):
+        self._life.trace(f"cannot run: {error}")
+        self.failure = error
+        self.kill()
+
     # Starting and closing, in the order of `Server`.
 
     def _start(self):
         try:
             self.disk = self.disk or self._restore()
         except BackupError as error:
-            self._life.trace(f"cannot start: {error}")
-            self.failure = error
-            self.kill()
+            self._end_with(error)
             return
         disk, settings = self.disk, self._settings
         self.machine = KvMachine(disk.store)
@@ -89,7 +96,21 @@ class Instance:
         exports.claim = self.claim
         loop = LoopBridge(self)
         schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, loop, self._wall_ms)
-        upkeep = LogUpkeep(settings, self, loop, schedule, disk.ancestors, exports.describe_present)
+        upkeep = LogUpkeep(
+            settings,
+            self,
+            loop,
+            schedule,
+            disk.ancestors,
+            exports.describe_present,
+            may_be_outdated=self._may_be_outdated,
+        )
+        try:
+            if upkeep.may_be_outdated:
+                upkeep.check_before_serving(loop.is_stopping)
+        except BackupError as error:
+            self._end_with(error)
+            return
         interval_ms = settings.tuning.backup_log_ms
         self.uploader = LogUploader(interval_ms, self, self, loop, schedule, upkeep, lambda node: None)
         self.uploader.start()

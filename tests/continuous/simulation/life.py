@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftkv.continuous import entries, log, parallel, worker
+from raftkv.continuous.catalog import short_id
 from raftkv.server.backup import schedule, upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Instance
@@ -52,10 +53,10 @@ class Life:
         self.settings = SimpleNamespace(
             backup_to="memory://bucket", backup_key=None, cluster_name="raftkv", restore_if_empty=True, tuning=tuning
         )
-        self.settings.take_over = False
+        self.settings.take_over, self.settings.data_dir = False, "data"
         self.fault_rate = rng.choice([0, 0.01, 0.04, 0.1])
         self.clocks_step, self._overlaps, self._loses_files = (rng.random() < 0.3 for _ in range(3))
-        self._rolls_back = seed % 3 == 2
+        self._rolls_back, self._returns_to_old_disks = seed % 3 == 2, seed % 4 == 1
         self.has_overlapped = self._has_rolled_back = False
         self.instances, self._writes = [], count(1)
         self.checker = self.checker_class(self)
@@ -92,6 +93,8 @@ class Life:
             self._has_rolled_back = self._rolls_back and self.rng.random() < 0.5
             if self._has_rolled_back:
                 roll_back_at_random(self)
+            if self._returns_to_old_disks:
+                self._return_to_old_disk()
         self._start_without_faults()
 
     def _run_program(self):
@@ -116,6 +119,24 @@ class Life:
         if not (self._overlaps and rng.random() < 0.4):
             self._end(instance)
             self.scheduler.sleep(rng.choice([0.01, 0.01, 10]))
+
+    def _return_to_old_disk(self):
+        """A disk that a later run has continued serves nothing while the store answers, and never forks the backup."""
+        disks = self.disks()
+        continued = {short_id(one.log) for disk in disks for one in disk.ancestors}
+        old = [disk for disk in disks if disk.id in continued]
+        if not old or self.has_overlapped or self.clocks_step or any(one.process.is_alive for one in self.instances):
+            return
+        self.scheduler.sleep(30)  # hung uploads end
+        is_away, disk = self.rng.random() < 0.5, self.rng.choice(old)
+        with patch.object(self.store, "fault_rate", 0):
+            files = set(self.store.files)
+            with patch.object(self.store, "refuses", lambda kind, path: is_away):
+                instance = self.instance_class(self, "the old disk", disk, 0)
+                self.wait_until(lambda: instance.has_started or instance.failure, "old disk", "the start")
+                require(instance.has_started == is_away, "old disk", f"it has started: {instance.has_started}")
+            self.wait_until(lambda: instance.failure, "old disk", "the service of outdated data")
+            require(set(self.store.files) <= files, "old disk", "it has uploaded files")
 
     def _random_event(self):
         events = [self.write] * 8 + [self._check, self._recover, self._wait_for_backup]
