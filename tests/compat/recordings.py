@@ -7,6 +7,8 @@ from pathlib import Path
 import msgspec
 
 DATA = Path(__file__).resolve().parent / "data"
+PICKLED_ADDRESS = "127.0.0.1:1"
+"""The node that the objects in `pickles.json` name. A test replaces it."""
 _LONGEST_REPLY_BYTES = 512
 
 
