@@ -2,7 +2,7 @@
 
 The disk is the bottleneck, so the figures depend little on the CPU. To compare releases, name their interpreters::
 
-    python -m raftkv_bench.workloads.resends .venv/bin/python ../0.6.0/.venv/bin/python
+    python -m raftkv_bench.workloads.resends .venv/bin/python ../old/.venv/bin/python
 """
 
 from __future__ import annotations

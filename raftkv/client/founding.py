@@ -1,7 +1,7 @@
 """Keeps a client away from a second cluster that was founded with the same settings, and so has the same cluster ID.
 
 A node's HELLO reply names the founding of its data, and its epoch. The founding is empty while the node has no data
-yet, or its cluster is below machine version 3. Older releases name neither, and are not checked.
+yet. A Redis server names neither, and is not checked.
 
 An ephemeral cluster is founded again whenever all its nodes restart. A client follows it, and what holds one of its
 numbers, such as a lease or a watch, compares `KnownFounding.id`.

@@ -20,7 +20,7 @@ class MemberKind(enum.IntEnum):
     """How a node was started. If two reports about one incarnation differ, the greater value holds."""
 
     UNKNOWN = 0
-    """It has not reported, or runs a release before 0.10.0."""
+    """It has not reported."""
     JOINED = 1
     """It has a data directory, and the setting `join`."""
     EPHEMERAL = 2

@@ -28,7 +28,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
         users: a hash of the group's users.
         others: the members of third groups that the receiver may not know.
         cluster_id: differs between the copies of a group that restores and forced recoveries create.
-        settings: those that must be the same in all groups, or their hashes. Release 0.4.0 sends none.
+        settings: those that must be the same in all groups, or their hashes.
     """
 
     family: FoundingId

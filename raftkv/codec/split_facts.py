@@ -18,7 +18,7 @@ class PlainConnection(Struct, frozen=True):
     """A connection that uses database 0, and has not asked for the slot map.
 
     `kind` is "pooled" if another connection of its library on its host has asked, as in a cluster client's pool. It is
-    "raftkv" for one of raftkv's clients before release 0.5.0.
+    "raftkv" for one of raftkv's own clients.
     """
 
     address: str

@@ -1,7 +1,4 @@
-"""The versions of one key that a rewind compares, and the commands that build a value from nothing.
-
-Only commands of machine version 1 are used, so a rewind works at every version.
-"""
+"""The versions of one key that a rewind compares, and the commands that build a value from nothing."""
 
 from __future__ import annotations
 

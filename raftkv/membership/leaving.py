@@ -2,11 +2,11 @@
 
 - A voter becomes a learner. The next node of its name replaces it and is promoted.
 - A standby that an operator promoted keeps its vote while voters with disks are a majority. Its successor asks to be a
-  standby, and would become one under a leader of an older release, or once the autopilot has removed the learner.
+  standby, and would become one once the autopilot has removed the learner.
 - A standby leaves the cluster. If it is one only because an operator demoted it, it stays, so that its successor is a
   standby too.
 - The node keeps running until the change is committed, because the change may need its acknowledgements. It waits
-  only briefly, and not at all without a majority or under a leader of a release before 0.10.0.
+  only briefly, and not at all without a majority.
 - The successor of an initial member keeps its place. The next one may rely on being dialed, or found a second cluster.
 - A leader never promotes a node that has asked to leave.
 

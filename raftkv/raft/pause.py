@@ -1,7 +1,7 @@
 """Announced pauses: keep the adaptive election timeout from mistaking a very large write for a failed leader.
 
-The announcement is a heartbeat of round 0 with commit index 0. A leader has no other use for that message, and release
-0.1.0 ignores it. Only liveness depends on it.
+The announcement is a heartbeat of round 0 with commit index 0. A leader has no other use for that message.
+Only liveness depends on it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """A counter in shared memory, from which the processes of a shared node see that its state has changed.
 
 The file holds two 64-bit numbers in the machine's byte order: the counter, and the identity of the socket whose host
-keeps it up to date. A host of an older release leaves the file as it is, and its socket then does not match. The file
-is never replaced or shortened, and means nothing once its host has gone.
+keeps it up to date. The file is never replaced or shortened, and means nothing once its host has gone.
 """
 
 from __future__ import annotations

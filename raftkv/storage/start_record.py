@@ -4,7 +4,7 @@ Every write first creates an empty *stamp* file under a new name, and records it
 fingerprint, so a directory whose stamp does not match was copied. A new stamp for each write also exposes a copy made
 over the existing files, and one made by a tool that skips unchanged files.
 
-Releases of format version 1 ignore both files. A directory without them has no history, which is no evidence of a copy.
+A directory of release 0.1.0 lacks both files. It has no history, which is no evidence of a copy.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class History(Struct, frozen=True, array_like=True):
         stopped: the node wrote this file while stopping, so its log has not changed since.
         stamp: the number in the name of the stamp file.
         fingerprint: the fingerprint of the stamp file.
-        attendance: when each member was last heard. Releases before 0.10.0 drop it, so it cannot age unnoticed.
+        attendance: when each member was last heard.
     """
 
     starts: Starts = (0,)

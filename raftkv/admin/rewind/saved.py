@@ -39,7 +39,7 @@ from raftkv.history.protocol import (
 _FINISHED: Final = b"\x80"
 """Takes the place of the first byte of an item's length."""
 _BEGUN: Final = b"\x40"
-"""Likewise, for a step of a list that may have been sent. Earlier releases ignore it."""
+"""Likewise, for a step of a list that may have been sent."""
 _MAX_FOUND_BYTES: Final = 4096
 """Limits the first item, so that a file of another kind is refused before much of it is read."""
 

@@ -1,5 +1,4 @@
-"""The lengths of names that releases up to 0.4.0 accept. They apply until the cluster is at version 5, because a node
-of such a release cannot store or find a long member, and would refuse a long key in some commands only."""
+"""The lengths of names that entries up to version 4 accept."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 Members = dict[str, Any]
 
 NOTES: Final = "_SyncObj__attributes"
-"""The snapshot's entry for (local names, deleted names). Release 0.1.0 treats it as one more attribute."""
+"""The snapshot's entry for (local names, deleted names)."""
 _IMMUTABLE: Final = (type(None), bool, int, float, complex, str, bytes)
 _MISSING: Final = object()
 

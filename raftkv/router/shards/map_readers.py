@@ -29,7 +29,7 @@ class MapReaders:
 
     def record(self, connection: Connection, command: str) -> None:
         """Note that `connection` has sent one of `MAP_COMMANDS`."""
-        if connection.has_asked_role and command != "raftkv.shards":  # raftkv's older clients only want the members
+        if connection.has_asked_role and command != "raftkv.shards":  # raftkv's clients only want the members then
             return
         connection.has_asked_map = True
         if connection.library:

@@ -112,7 +112,7 @@ class UserDirectory:
         self.greet(node)
 
     def greet(self, node: NodeId) -> None:
-        """Report the revision to a peer. Without users nothing is sent, so older releases never get the message."""
+        """Report the revision to a peer. Without users nothing is sent."""
         if revision := max(self.table.summary.revision, self.known.newest):
             self._send(node, UsersRevision(revision, greeting=True))
 

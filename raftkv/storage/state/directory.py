@@ -83,7 +83,7 @@ IMMUTABLE_SUFFIXES: Final = (".sst", ".blob")
 
 _GENERATION: Final = re.compile(r"gen-[0-9]{8,18}")
 _DROP_RECORD: Final = "snap-dropped-"
-"""It starts like the name of a checkpoint, so that releases before 0.6.0 remove the directory."""
+"""A stored name. It only looks like that of a checkpoint."""
 
 
 class Engine(Protocol):

@@ -20,8 +20,8 @@ from raftkv.router.interfaces import OperationsInterface, ShardsInterface
 
 BACKUP: Final = "raftkv.backup"
 HISTORY: Final = "raftkv.history"
-_ONE_GROUP: Final = "this node holds only one group of a sharded cluster; back it up with raftkv 0.4.0 or later"
-"""An earlier release would present that group as the whole cluster."""
+_ONE_GROUP: Final = "this node holds only one group of a sharded cluster; back it up with `raftkv backup create`"
+"""A caller that does not expect a group would present that group as the whole cluster."""
 
 
 def waits_for_read(command: ConnectionCommand) -> bool:
