@@ -94,7 +94,7 @@ def test_the_html_report_opens_with_the_summary_and_the_key() -> None:
 
 
 def test_a_stored_run_is_summarized() -> None:
-    """In the run of release 0.1.0, a single Redis was faster."""
-    found = summary(read(Path(__file__).parent / "data/results-0.1.0.json"))
+    """In the reference run, a single Redis is faster."""
+    found = summary(read(Path(__file__).parents[2] / "benchmarks/reference/results.json"))
     [redis] = [paragraph for paragraph in found if paragraph.text.startswith("Against Redis (")]
     assert redis.details[0].startswith("raftkv is slower in “SET and GET”")

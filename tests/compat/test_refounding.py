@@ -8,9 +8,7 @@ from tests.compat.nodes import NodeProcess, command_line, wait_until
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("upgraded", [True, False], ids=["second cluster of today", "second cluster of the release"])
-def test_an_upgraded_node_keeps_the_data_of_its_volume(releases, tmp_path, upgraded):
-    """It refuses nodes of today. The release states no origin, so there the node sets its data aside."""
+def test_an_upgraded_node_keeps_the_data_of_its_volume(releases, tmp_path):
     release = releases("0.2.0")
     with contextlib.ExitStack() as stack:
         first, *others = nodes = [stack.enter_context(NodeProcess(tmp_path, name)) for name in ("n1", "n2", "n3")]
@@ -30,7 +28,7 @@ def test_an_upgraded_node_keeps_the_data_of_its_volume(releases, tmp_path, upgra
         for node in nodes:
             node.kill()
             node.data_dir.rename(tmp_path / f"{node.name}.volume")
-        found(None if upgraded else release)
+        found(None)
         first.kill()
         wait_until(
             "the second cluster to compact its log",
@@ -41,13 +39,9 @@ def test_an_upgraded_node_keeps_the_data_of_its_volume(releases, tmp_path, upgra
         )
         first.data_dir = tmp_path / "n1.volume"
         first.start(*options)
-        [event, *_] = wait_until(
-            "n1 to notice", lambda: logged(first, "other_founding" if upgraded else "data_set_aside")
-        )
+        wait_until("n1 to notice", lambda: logged(first, "other_founding"))
         for node in nodes:
             node.kill()
-        if not upgraded:
-            first.data_dir = (first.data_dir / event["kept_in"]).rename(tmp_path / "kept")
         recovery = command_line("recover", "--data-dir", first.data_dir, "--cluster-name", "raftkv")
         assert recovery.returncode == 0, recovery.stderr
         first.start(*options)

@@ -55,11 +55,6 @@ class Access:
         return f"raftkvs://{self.user or 'default'}:{quote(self.password, safe='')}@{nodes}?tls_ca={self.ca}"
 
 
-def needs_kill(release):
-    """Return whether the guide has this release's servers killed, because their errors on SIGTERM would end workers."""
-    return release is not None and release.name in ("0.6.0", "0.7.0")
-
-
 class Deployment:
     """The files and processes of a cluster. `stack` ends the processes."""
 
@@ -67,7 +62,6 @@ class Deployment:
         self.directory, self.prod, self._stack = directory, directory / "prod", stack
         self.ports = dict(zip(NAMES, Ports.from_base(free_base(), len(NAMES)).client, strict=True))
         self.nodes = {}
-        self._releases = {}
         self.program = NODE
         """The arguments of Python that run a node, without the path of its settings."""
         self.settings = {"request_timeout_ms": "300s", "emulate_redis": "7.4"}
@@ -114,7 +108,6 @@ class Deployment:
         source = release.options() if release else {}
         node = Process([sys.executable, *self.program, path], self.directory / f"{name}.log", is_server=True, **source)
         self.nodes[name] = self._stack.enter_context(node)
-        self._releases[name] = release
 
     def set_join(self, name, member):
         """Replace a node's table `[cluster]`, or its earlier `join`, as the runbooks do before it starts empty."""
@@ -123,12 +116,7 @@ class Deployment:
 
     def stop(self, name):
         """Stop a node as the upgrade guide says."""
-        if needs_kill(self._releases[name]) and self.program is NODE:
-            if self.status()["leader"] == name:
-                self.operate("leader", "transfer")
-            self.nodes[name].crash()
-        else:
-            self.nodes[name].stop()
+        self.nodes[name].stop()
 
     def wait_until_ready(self, name):
         context = ssl.create_default_context(cafile=self.prod / "ca.crt")

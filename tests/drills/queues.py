@@ -73,16 +73,6 @@ class BusyCelery(Queue):
         return {json.loads(b64decode(body))[0][1] for body in bodies}
 
 
-class BusyCeleryThroughKills(BusyCelery):
-    """As the manual warns, each of an upgrade drill's kills may lose the task that Celery has just fetched."""
-
-    kills = 6
-
-    def lost(self):
-        missing = super().lost()
-        return missing if len(missing) > self.kills else set()
-
-
 class IdleCelery(BusyCelery):
     database, is_idle = 2, True
 

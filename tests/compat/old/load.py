@@ -8,9 +8,6 @@ import threading
 import raftkv
 
 _PAUSE_S = 0.02
-_OVER_BUDGET_EVERY = 25
-_READ_MANY_STREAMS = ["XREAD", "BLOCK", 1, "STREAMS", *["text"] * 4001, *["$"] * 4001]
-"""Costs a third of an entry's budget, and then fails at once because the key holds a string."""
 
 
 def error_of(client, *request):
@@ -36,10 +33,7 @@ def one_round(client, number):
         error_of(client, "RESTORE", "new", 0, "x"),
     ]
     assert client.get("count") == b"%d" % number
-    report = {"number": number, "errors": errors}
-    if number % _OVER_BUDGET_EVERY == 0:
-        report["over_budget"] = error_of(client, "RAFTKV.EXEC", 0, *[len(_READ_MANY_STREAMS), *_READ_MANY_STREAMS] * 4)
-    return report
+    return {"number": number, "errors": errors}
 
 
 def main(url):

@@ -1,16 +1,16 @@
 """deploy/kubernetes/raftkv.yaml, with IPv6 pods."""
 
+from tests.compat.release import COMMITS
 from tests.deploy.live.counter import Counter, connect, fill
 from tests.deploy.live.kubernetes import assert_update_waits, start_kubernetes
 from tests.deploy.live.sandbox import ROOT, until
 from tests.deploy.manual import procedure, step
 
-RELEASE_0_4_0 = "ec5a71ed"
 CONFIG = "--config /etc/raftkv/raftkv-1/raftkv.toml"
 
 
 def test_manifest(sandbox):
-    """It applies over that of 0.4.0. kubectl's updates keep the majority, and scaling to 0 waits for no repair."""
+    """It applies over that of the last release. kubectl's updates keep the majority, and scaling to 0 waits for no repair."""
     kubelet = start_kubernetes(sandbox, ipv6=True)
 
     def lose_a_volume():
@@ -18,7 +18,7 @@ def test_manifest(sandbox):
         status = f"kubectl exec raftkv-1 -- raftkv status {CONFIG}"
         until("raftkv-0 to ask for admission", lambda: "not_admitted" in sandbox.output(status))
 
-    old = f"git -C {ROOT} show {RELEASE_0_4_0}:deploy/kubernetes/raftkv.yaml"
+    old = f"git -C {ROOT} show {[*COMMITS.values()][-1]}:deploy/kubernetes/raftkv.yaml"
     sandbox.run(f"{old} | sed 's/replicas: 3/replicas: 0/' | kubectl apply -f -")
     sandbox.run(procedure("kubernetes", "Without Helm"))
     client = sandbox.stack.enter_context(connect("raftkv-client.default.svc:7001", sandbox.directory / "prod"))
