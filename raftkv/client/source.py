@@ -18,6 +18,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
+from raftkv import hooks
 from raftkv.client.aio import AsyncClient
 from raftkv.client.channel import is_closed, pool_of
 from raftkv.client.client import Client
@@ -121,6 +122,7 @@ class Resolver:
 
     def __getstate__(self) -> dict[str, Any]:
         source = self.source if isinstance(self.source, str) else portable_of(self.source)
+        source = hooks.current.redirected(source) or source
         return vars(self) | {"source": source, "node": None, "_is_client": False, "_opened": None}
 
 

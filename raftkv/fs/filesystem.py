@@ -21,6 +21,7 @@ try:
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("the file system needs fsspec: pip install fsspec", name="fsspec") from error
 
+from raftkv import hooks
 from raftkv.client.source import portable_of
 from raftkv.fs import attempts, checkpoints, claims, operations, sources, unclosed
 from raftkv.fs.content import Content
@@ -116,7 +117,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
             raise TypeError("the file system of a transaction cannot be pickled or copied; share it between threads")
         args, options = self.storage_args, dict(self.storage_options)
         source = args[0] if args else options.get("url", options.get("server"))
-        if source is None or isinstance(source, str):
+        if (source is None or isinstance(source, str)) and hooks.current.redirected(self._store.client) is None:
             return cast("tuple[Any, ...]", super().__reduce__())
         return partial(type(self), checkpoint=self._checkpoint), (portable_of(self._store.source),)
 

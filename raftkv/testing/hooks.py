@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import time
+from typing import Any
 
-from raftkv.client import Dedicated
+from raftkv.client import Client, Dedicated
 from raftkv.client.base import BaseClient
+from raftkv.client.portable import Portable
 from raftkv.embedded.node import Node
 from raftkv.hooks import Hooks
 from raftkv.tasks.cron import Schedule
@@ -23,3 +25,6 @@ class HooksForTests(Hooks):
 
     def schedule_defined(self, schedule: Schedule) -> None:
         worker.defined_s[schedule] = time.monotonic()
+
+    def redirected(self, source: str | Portable | Client[Any]) -> Portable | None:
+        return redirection.portable_for(source)

@@ -1,9 +1,10 @@
 """After `Cluster.redirect`, nothing reaches the application's own cluster or directory, and each test starts empty."""
 
 import asyncio
+import pickle
 import queue
+import shutil
 import threading
-import warnings
 from contextlib import suppress
 
 import pytest
@@ -14,7 +15,7 @@ from raftkv.client.source import portable_of
 from raftkv.client.url import parse_url
 from raftkv.fs import FileSystem
 from raftkv.net.loopback import HOST, Ports
-from raftkv.testing import Cluster
+from raftkv.testing import Cluster, ages, redirection
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.usefixtures("own_logging")
@@ -262,14 +263,45 @@ def test_a_directory_can_be_redirected_before_the_import(new_node, tmp_path):
 
 
 @pytest.mark.long
-def test_a_node_that_opens_another_directory_than_the_redirected_one_warns(cluster, new_node, tmp_path):
-    cluster.redirect(tmp_path / "elsewhere")
-    with pytest.warns(RuntimeWarning, match="elsewhere"):
-        new_node().start().close()
-    with warnings.catch_warnings(action="error", category=RuntimeWarning):
-        Cluster(1).start().close()
-        with raftkv.Node(tmp_path / "elsewhere"), new_node():
-            pass
+def test_older_data_is_refused_while_a_redirected_directory_is_unused(new_node, tmp_path):
+    with new_node() as node:
+        node.client.set("real", "data")
+    with Cluster(1) as cluster:
+        cluster.redirect(tmp_path / "elsewhere")
+        with pytest.raises(raftkv.InvalidRequest, match="elsewhere"):
+            node.start()
+        copy = shutil.copytree(tmp_path / "data", tmp_path / "copy")
+        with raftkv.Node(copy, client=None, peer=str(node._settings.peer)) as copied:
+            assert copied.client.get("real") == b"data"
+        with raftkv.Node(tmp_path / "elsewhere"), node:
+            assert node.client.get("real") == b"data"
+
+
+@pytest.mark.long
+def test_the_wrong_directory_is_not_redirected_while_a_node_runs_on_older_data(new_node, tmp_path, monkeypatch):
+    node = new_node().start()
+    with Cluster(1) as cluster:
+        cluster.redirect(tmp_path / "unused")  # the tests have made the node's directory
+        monkeypatch.setattr(redirection, "_imported_ns", ages.file_time_ns())
+        with pytest.raises(raftkv.InvalidRequest, match="elsewhere"):
+            cluster.redirect(tmp_path / "elsewhere")
+        cluster.redirect(tmp_path / "elsewhere", tmp_path / "data")
+        assert node.url.partition("?")[0] in cluster.url
+
+
+@pytest.mark.long
+def test_pickles_of_objects_that_were_made_from_a_url_name_the_test_cluster(development):
+    """They are loaded without the redirection, as in a spawned process."""
+    items, files = raftkv.ReplicatedDict(development.url, "items"), FileSystem(development.url)
+    with Cluster(1) as cluster:
+        cluster.redirect(development.url)
+        pickled = pickle.dumps((items, files))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(raftkv.hooks, "current", raftkv.hooks.Hooks())
+            items_there, files_there = pickle.loads(pickled)  # noqa: S301 - made above
+            items_there["item"] = 1
+            files_there.pipe("/file", b"text")
+        assert (items.copy(), files.cat("/file")) == ({"item": 1}, b"text")
 
 
 def test_a_directory_that_is_given_as_text_is_refused_with_the_remedy(cluster):
