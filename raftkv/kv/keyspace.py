@@ -1,7 +1,7 @@
 """The interface between commands and the state: keys and values as of the log clock.
 
 `Keyspace` reads. `Changes` also writes: it buffers the rows that a batch changes, so that they reach the store in one
-atomic write. Each command runs under a savepoint: `rollback` undoes everything since `mark`.
+atomic write. Each command runs under a savepoint (`kv.savepoints`).
 
 Invariants:
 
@@ -39,7 +39,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain
 from typing import Any, Final, NoReturn, Protocol
 
 from xxhash import xxh3_64_digest
@@ -90,10 +90,10 @@ from raftkv.kv.encoding import (
 from raftkv.kv.keyspace_values import WRONG_TYPE, Values
 from raftkv.kv.ordered_rows import PendingNames
 from raftkv.kv.overwrite_filter import NO_FILTER
-from raftkv.kv.pending_keys import PendingKeys
 from raftkv.kv.pending_values import PendingValues
 from raftkv.kv.read_ahead import ReadAhead
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.savepoints import Savepoints
 from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
 from raftkv.kv.store import Head, Rows, Writes, cached_head, stored_head
 from raftkv.kv.types import chunked_string
@@ -343,7 +343,7 @@ class ScriptExecutor(Protocol):
         """Return how long the scripts so far took on the leader, or 0 if that was negligible."""
 
 
-class Changes(Keyspace):
+class Changes(Keyspace, Savepoints):
     """The keyspace of a batch that is being applied: the stored rows, overlaid with the batch's own writes.
 
     Counting and scanning keys are charged for each key. Version 1 refuses them.
@@ -388,8 +388,6 @@ class Changes(Keyspace):
     """The term of the entry."""
     is_sharded = False
     scripts: ScriptExecutor
-    cleared: tuple[bytes, ...] = ()
-    """The prefixes of the stored rows that this batch has flushed."""
     _cleared_ranges: tuple[tuple[bytes, bytes], ...] = ()
     observer: Observer | None = None
     overwrites = NO_FILTER
@@ -399,8 +397,6 @@ class Changes(Keyspace):
     read_lookups = 0
     """The part of `lookups` that read commands made, and `read_misses` that of `misses`."""
     read_misses = 0
-    swapped = False
-    """Whether this batch has called `swap`, even if that was undone."""
     has_backlog = False
     """Whether this entry's cleanup stopped at a limit."""
     overdue_visits = 0
@@ -408,14 +404,6 @@ class Changes(Keyspace):
     first_due_ms: int | None = None
     _made = 0
     """How many IDs `new_number` has allocated in this batch."""
-    _mark = 0
-    _transaction: dict[object, tuple[bytes, bytes | None] | Callable[[], None]] | None = None
-    """The undo log of the open transaction, up to the last mark. It keeps only the original value of a row that changes
-    repeatedly, because values may be large."""
-    _transaction_mark = 0
-    _changed_again = 0
-    """How many changes overwrote an earlier change of this batch, or were undone."""
-    _pending_values: PendingValues | None = None
     _slice_start = 0
     """The step count at the start of the current slice."""
 
@@ -486,10 +474,6 @@ class Changes(Keyspace):
     def outgrown_at(self) -> dict[bytes, tuple[int, int]]:
         """By ID, the count and size at which a collection's conversion was first postponed (`kv.types.conversion`)."""
         return {}
-
-    @cached_property
-    def _pending_keys(self) -> PendingKeys:
-        return PendingKeys()
 
     @cached_property
     def _read_ahead(self) -> ReadAhead:
@@ -1032,11 +1016,6 @@ class Changes(Keyspace):
         if collection.kind == SORTED_SET and (undo := self.bounds.added(name)):
             self._undo.append(undo)
 
-    def on_rollback(self, undo: Callable[[], None] | None) -> None:
-        """Have `undo` called if the current command, or the transaction around it, is rolled back."""
-        if undo is not None:
-            self._undo.append(undo)
-
     def drop_elements(self, collection: Collection) -> None:
         """Delete all element rows of `collection`, at a cost that is bounded whatever their number and size."""
         if collection.packed:
@@ -1258,7 +1237,7 @@ class Changes(Keyspace):
             count = self._number(space.collections_row) + difference
             self.put_row(space.collections_row, count.to_bytes(8) if count else None)
 
-    # Rows and savepoints
+    # Ordered rows and slices
 
     @cached_property
     def _pending_names(self) -> PendingNames:
@@ -1273,66 +1252,6 @@ class Changes(Keyspace):
         if value is not None:
             self._pending_names.add(name)
         self.put_row(name, value)
-
-    def put_row(self, name: bytes, value: bytes | None) -> None:
-        """Set a row. None deletes it."""
-        rows = self.rows
-        if name in rows:
-            self._undo.append((name, rows[name]))
-        rows[name] = value
-
-    def written_values(self) -> Iterator[tuple[int, bytes, bytes | None, bytes | None]]:
-        """Yield (database, key, row before, row now) for each value row written since `mark`, free of charge. Not valid
-        after a flush. Of a long string, the row before may be just the header."""
-        before: dict[bytes, bytes | None] = {}
-        for each in self._undo:
-            if not callable(each):
-                before.setdefault(*each)
-        for name in reversed([*islice(reversed(self.rows), len(self.rows) - self._mark)]):
-            if space_of_value(name) is not None:
-                before[name] = None if name.startswith(self.cleared) else stored_head(self._rows, name)
-        spaces = [number for number, _ in placements(self._swaps())]
-        for name, row in before.items():
-            if (space := space_of_value(name)) is not None:
-                yield spaces.index(space.number), space.key_of(name), row, self.rows[name]
-
-    def mark(self) -> None:
-        """Set the savepoint that `rollback` returns to."""
-        if self._undo:
-            self._changed_again += len(self._undo)
-            if self._transaction is not None:
-                for each in self._undo:
-                    self._transaction.setdefault(each if callable(each) else each[0], each)
-            if self.access_log is not None:
-                self.access_log.rewritten += [each[0] for each in self._undo if not callable(each)]
-            self._undo.clear()
-        self._mark = len(self.rows)
-        self._visits = self.limits.elements
-
-    @property
-    def in_transaction(self) -> bool:
-        """Whether the outer savepoint is set."""
-        return self._transaction is not None
-
-    def begin_transaction(self) -> None:
-        """Set the outer savepoint that `undo_transaction` returns to. Later calls of `mark` do not move it."""
-        self.mark()
-        self._transaction, self._transaction_mark = {}, self._mark
-        if self.access_log is not None:
-            self.access_log.begin_transaction()
-
-    def end_transaction(self) -> None:
-        """Keep every change since `begin_transaction`."""
-        self._transaction = None
-
-    def undo_transaction(self) -> None:
-        """Undo every change since `begin_transaction`."""
-        self.mark()
-        if self.access_log is not None and self._transaction is not None:
-            self.access_log.undo_transaction()
-        self._changed_again += self._mark - self._transaction_mark
-        self._undo, self._transaction, self._mark = [*(self._transaction or {}).values()], None, self._transaction_mark
-        self.rollback()
 
     @property
     def slice_steps(self) -> int:
@@ -1358,25 +1277,6 @@ class Changes(Keyspace):
             return False
         self._slice_start += steps
         return True
-
-    def rollback(self) -> None:
-        """Undo every change since `mark`. `rows` is in insertion order, so the rows added since then are the last."""
-        while self._undo:
-            last = self._undo.pop()
-            if callable(last):
-                last()
-            else:
-                name, value = last
-                self.rows[name] = value
-                # `PendingKeys` may have pruned the key while the row was deleted
-                if value is not None and name.startswith(ELEMENTS):
-                    self._pending_keys.new.setdefault(name[:PREFIX_BYTES], []).append(name)
-        while len(self.rows) > self._mark:
-            self.rows.popitem()
-        if self._pending_values is not None:
-            self._pending_values.truncated(self._mark)
-        if self.swapped:
-            self.select(self.database)
 
     @property
     def ranges(self) -> tuple[tuple[bytes, bytes], ...]:
