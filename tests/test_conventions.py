@@ -88,7 +88,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
     "raftkv/tasks/resources.py": "it reads the limits of the process from /proc and /sys",
     "raftkv/tls/authority.py": "it writes certificates, outside any data directory",
-    "raftkv/tls/renewal.py": "it replaces certificates, outside any data directory",
+    "raftkv/text/replacing.py": "it replaces users' files and certificates, outside any data directory",
     "raftkv/tls/client.py": "it notices when a client's certificates change",
     "raftkv/tls/contexts.py": "OpenSSL loads a key only from a file",
     "raftkv/text/files.py": "it reads the files that users write",

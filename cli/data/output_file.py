@@ -5,19 +5,18 @@ from __future__ import annotations
 import os
 import re
 import sys
-import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, Final
 
 import click
 
 from raftkv.admin.transfer.other_inputs import ADDRESS, URL
+from raftkv.text.replacing import replacing
 from raftkv_cli.data.input_file import STANDARD_STREAM
 from raftkv_cli.output import print_line
 
-_CHUNK_BYTES: Final = 1 << 16
 _COMPRESSORS: Final = {".gz": "gzip", ".bz2": "bzip2", ".xz": "xz", ".zst": "zstd", ".lz4": "lz4"}
 _OTHER_FORMATS: Final = frozenset(
     {".rdb", ".aof", ".csv", ".tsv", ".xlsx", ".xml", ".yaml", ".yml", ".toml", ".sql", ".zip", ".tar", ".tgz"}
@@ -43,28 +42,19 @@ def open_output(name: str, form: str, replace: bool) -> Iterator[IO[bytes]]:
         return
     if not name or name.endswith(("/", "/.")) or path.is_dir():
         raise click.UsageError(f"{name or '.'} is a directory; name a file, such as {path / 'keys.jsonl'}")
-    if path.exists() and not path.is_file():
-        with path.open("wb") as device:
-            yield device
-        return
     if _is_remote(name) and not path.resolve().parent.is_dir():  # it may hold a password, so it is not shown
         raise click.UsageError(_REMOTE_NAME)
-    if path.exists() and path.stat().st_size and not replace:
+    if path.is_file() and path.stat().st_size and not replace:
         raise click.UsageError(f"{name} exists; --replace overwrites it")
-    path = path.resolve()
-    try:
-        descriptor, temporary = tempfile.mkstemp(prefix=".raftkv-export-", dir=path.parent)
-    except OSError as error:
-        raise click.UsageError(f"cannot write {name}: {error.strerror}") from error
-    try:
-        with open(descriptor, "wb", _CHUNK_BYTES) as file:
-            if warning := _name_warning(name, form):
-                print_line(f"warning: {warning}", err=True)
-            yield file
-            os.fsync(descriptor)
-        os.replace(temporary, path)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
+    is_device = path.exists() and not path.is_file()
+    with ExitStack() as stack:
+        try:
+            file = stack.enter_context(replacing(path, mode=0o600))
+        except OSError as error:
+            raise click.UsageError(f"cannot write {name}: {error.strerror}") from error
+        if not is_device and (warning := _name_warning(name, form)):
+            print_line(f"warning: {warning}", err=True)
+        yield file
 
 
 def _is_remote(name: str) -> bool:

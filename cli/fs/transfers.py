@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import secrets
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from raftkv.text.replacing import replacing
 from raftkv.text.terminal import printable
 
 if TYPE_CHECKING:
@@ -124,25 +124,7 @@ def get(fs: FileSystem, sources: Sequence[str], target: str, *, recursive: bool,
             if copy.size is None:
                 Path(copy.target).mkdir(parents=True, exist_ok=True)
                 continue
-            with fs.open(copy.source, "rb") as file, _replacing(Path(copy.target)) as local:
-                copy_stream(file, local, copy.source, report)
-
-
-@contextmanager
-def _replacing(path: Path) -> Iterator[IO[bytes]]:
-    """Open a file that replaces `path` once it is complete, and has its permissions. A device is written directly."""
-    if path.exists() and not path.is_file():
-        with path.open("wb") as file:
-            yield file
-        return
-    path = path.resolve()
-    path.parent.mkdir(parents=True, exist_ok=True)
-    partial = path.with_name(f".raftkv-{secrets.token_hex(8)}")
-    try:
-        with partial.open("xb") as file:
-            if path.exists():
-                partial.chmod(path.stat().st_mode)
-            yield file
-        partial.replace(path)
-    finally:
-        partial.unlink(missing_ok=True)
+            with fs.open(copy.source, "rb") as file:
+                Path(copy.target).resolve().parent.mkdir(parents=True, exist_ok=True)
+                with replacing(Path(copy.target), sync=False) as local:
+                    copy_stream(file, local, copy.source, report)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
-import stat
-import tempfile
 from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path
 
 from raftkv.errors import InvalidSettings
 from raftkv.text.files import read_text
+from raftkv.text.replacing import replacing
 from raftkv.tls.authority import load_authority, renewed
 
 
@@ -33,20 +31,6 @@ def renew_files(directory: Path, files: Sequence[Path], days: int) -> dict[Path,
     if not found:
         raise InvalidSettings(f"{directory} holds no certificate that its CA has issued; name the files to renew")
     for path, (data, _) in found.items():
-        _replace(path.resolve(), data)
-    return {path: expires for path, (_, expires) in found.items()}
-
-
-def _replace(path: Path, data: bytes) -> None:
-    """Replace a file atomically, because a running node may be reading it. It keeps its mode, and its owner under root."""
-    old = path.stat()
-    with tempfile.TemporaryDirectory(dir=path.parent) as scratch:
-        new = Path(scratch, path.name)
-        with new.open("wb") as file:
+        with replacing(path, keep_owner=True) as file:  # a running node may be reading it
             file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        new.chmod(stat.S_IMODE(old.st_mode))
-        if os.name == "posix" and os.geteuid() == 0:
-            os.chown(new, old.st_uid, old.st_gid)
-        new.replace(path)
+    return {path: expires for path, (_, expires) in found.items()}
