@@ -6,16 +6,6 @@ import sys
 from collections.abc import Callable
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Final
-
-_FROM_OBJECTS: Final = frozenset(
-    {
-        "Machine", "Node", "ReplicatedCounter", "ReplicatedDict", "ReplicatedList", "ReplicatedQueue",
-        "ReplicatedSet", "command", "query",
-    }
-)  # fmt: skip
-_FROM_COORDINATION: Final = frozenset({"Barrier", "Election", "Lease", "Lock", "Registry", "Semaphore"})
-_FROM_TASKS: Final = frozenset({"Fail", "Job", "Retry", "SoftTimeout", "Tasks"})
 
 
 def lazy_exports(package: str, modules: dict[str, str]) -> tuple[Callable[[str], object], Callable[[], list[str]]]:
@@ -37,22 +27,4 @@ def lazy_exports(package: str, modules: dict[str, str]) -> tuple[Callable[[str],
             return import_module(f"{package}.{name}")
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
 
-    return attribute, lambda: sorted({*vars(sys.modules[package]), *homes})
-
-
-def __getattr__(name: str) -> object:
-    """Import and return the lazy attribute `name` of the package."""
-    if name in _FROM_OBJECTS:
-        return getattr(import_module("raftkv.objects"), name)
-    if name in _FROM_COORDINATION:
-        return getattr(import_module("raftkv.coordination"), name)
-    if name in _FROM_TASKS:
-        return getattr(import_module("raftkv.tasks"), name)
-    if name in ("aio", "fs"):
-        return import_module(f"raftkv.{name}")
-    raise AttributeError(f"module 'raftkv' has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    """List the package's names, including the lazy ones, for tab completion."""
-    return sorted({*vars(sys.modules["raftkv"]), *_FROM_OBJECTS, *_FROM_COORDINATION, *_FROM_TASKS, "aio"})
+    return attribute, lambda: sorted({*vars(sys.modules[package]), *sys.modules[package].__all__})

@@ -14,6 +14,7 @@ import base64
 import contextlib
 import re
 from collections.abc import Callable
+from http import HTTPStatus
 from importlib import resources
 from typing import Protocol
 
@@ -33,17 +34,6 @@ MAX_CONNECTIONS = 32
 
 _TEXT = "text/plain; charset=utf-8"
 _JSON = "application/json"
-_REASONS = {
-    200: "OK",
-    400: "Bad Request",
-    401: "Unauthorized",
-    404: "Not Found",
-    405: "Method Not Allowed",
-    408: "Request Timeout",
-    431: "Request Header Fields Too Large",
-    500: "Internal Server Error",
-    503: "Service Unavailable",
-}
 _HEADERS = {
     401: 'WWW-Authenticate: Basic realm="raftkv", charset="UTF-8"\r\n',
     405: "Allow: GET, HEAD\r\n",
@@ -268,7 +258,7 @@ def login_of(head: bytes, address: str) -> Login | None:
 
 def _encode(response: _Response) -> bytes:
     head = (
-        f"HTTP/1.1 {response.code} {_REASONS[response.code]}\r\n"
+        f"HTTP/1.1 {response.code} {HTTPStatus(response.code).phrase}\r\n"
         f"Content-Type: {response.content_type}\r\n"
         f"Content-Length: {len(response.body)}\r\n"
         f"{_HEADERS.get(response.code, '')}"
