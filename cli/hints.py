@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, urlencode
 import click
 
 from raftkv.admin.reporter import Hint
+from raftkv.text.advice import expand_advice
 from raftkv.text.terminal import CONTROLS
 
 _CONNECTION_KEY: Final = "raftkv.connection"
@@ -29,17 +30,6 @@ _TLS_FLAGS: Final = {
     "tls_key": "--tls-key",
 }
 """The flag for each option of a URL that names a file."""
-
-
-_NODE_ADVICE: Final = {
-    r"(?<=; run )raftkv shard resume": Hint.SHARD_RESUME,
-    r"(?<=; run )raftkv shard enable(?= first)": Hint.SHARD_ENABLE,
-    r"(?<=is not a standby; run )raftkv member demote ([\w.-]+)(?= first)": Hint.MEMBER_DEMOTE,
-    r"(?<=has lost its data; run )raftkv member replace ([\w.-]*\w)": Hint.MEMBER_REPLACE,
-    r"(?<=; )`raftkv history`(?= lists the writes)": Hint.HISTORY,
-    r"(?<=has a leader; see )`raftkv status`": Hint.STATUS,
-}
-"""The advice in nodes' error replies. It arrives as text, and released nodes cannot send anything else."""
 
 
 class Connection(NamedTuple):
@@ -123,7 +113,4 @@ def complete_node_advice(text: str) -> str:
     if context is None or _CONNECTION_KEY not in context.meta:
         return text
     connection: Connection = context.meta[_CONNECTION_KEY]
-    for pattern, hint in _NODE_ADVICE.items():
-        for found in reversed(list(re.finditer(pattern, text))):
-            text = f"{text[: found.start()]}`{connection.line(hint, *found.groups())}`{text[found.end() :]}"
-    return text
+    return expand_advice(text, lambda advice, arguments: connection.line(Hint[advice.name], *arguments))

@@ -36,6 +36,7 @@ from raftkv.kv.types.hash_set import items
 from raftkv.kv.types.hash_ttl import is_expired
 from raftkv.raft.membership import decode_configuration
 from raftkv.slots import HOME_SLOT, routing_slot
+from raftkv.text.advice import Advice
 
 _PAGE_BYTES: Final = 256 << 10
 _PAGES_AHEAD: Final = 4
@@ -181,8 +182,9 @@ class Query:
                 yield skipped
         if undone and not found_write:
             raise InvalidRequest(
-                f"no selected key or file was changed at position {request.moment}; `raftkv history` lists the writes. "
-                f"Function libraries never go back, but `raftkv backup create DEST --before {request.moment}` saves them"
+                f"no selected key or file was changed at position {request.moment}; {Advice.HISTORY.code()} to list "
+                "the writes. Function libraries never go back, but "
+                f"`raftkv backup create DEST --before {request.moment}` saves them"
             )
 
 

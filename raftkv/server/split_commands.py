@@ -15,6 +15,7 @@ from raftkv.replica.replica import Replica
 from raftkv.server.settings import NodeSettings
 from raftkv.shards.former_members import present_members
 from raftkv.storage.state.directory import StateDirectory
+from raftkv.text.advice import Advice
 
 
 def backup_key_hash(settings: NodeSettings) -> bytes:
@@ -49,7 +50,7 @@ class GrowthCommands:
     def move(self, group: str) -> None:
         raft, state = self._replica.raft, self._replica.machine.shards
         if raft.node not in raft.configuration.standbys or raft.node in raft.view.voting:
-            raise InvalidRequest(f"{raft.node} is not a standby; run raftkv member demote {raft.node} first")
+            raise InvalidRequest(f"{raft.node} is not a standby; {Advice.MEMBER_DEMOTE.code(raft.node)} first")
         if raft.membership.index > raft.committed or (state is not None and state.defers_writes):
             raise Busy("a membership change or a split is in progress")
         members = [

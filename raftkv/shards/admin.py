@@ -15,6 +15,7 @@ from raftkv.kv.versions import OLDEST_LIVE_VERSION
 from raftkv.raft.types import Index, NodeId
 from raftkv.shards.former_members import with_former_members
 from raftkv.shards.local_group import LocalGroup
+from raftkv.text.advice import Advice
 
 MAX_PAUSE_MS: Final = 600_000
 MAX_LAG: Final = 1_000
@@ -106,7 +107,7 @@ class ShardAdmin:
         if health is None:
             raise Busy(f"{name} is not connected to the leader")
         if health.incarnation != member.incarnation:
-            raise InvalidRequest(f"{name} has lost its data; run raftkv member replace {name}")
+            raise InvalidRequest(f"{name} has lost its data; {Advice.MEMBER_REPLACE.code(name)}")
         needs_snapshot = health.quarantined is not None or progress.match < raft.log.begin.index
         needed = max(raft.committed - MAX_LAG, self._applied[0][1])
         if needs_snapshot or not progress.counts or min(progress.match, health.applied) < needed:

@@ -18,6 +18,7 @@ from raftkv.shards.gossip import Gossip
 from raftkv.shards.local_group import LocalGroup, ShardContext
 from raftkv.shards.splitting import Child, Parent
 from raftkv.shards.status import shard_status, split_status
+from raftkv.text.advice import Advice
 
 
 class ShardService:
@@ -114,7 +115,7 @@ class ShardService:
         if not self._gossip.contradicted_by:
             self.refusal = ""
         elif not self.refusal:
-            self.refusal = f"group {self._group.state.group} {OVERLAPS}; run raftkv shard resume"
+            self.refusal = f"group {self._group.state.group} {OVERLAPS}; {Advice.SHARD_RESUME.code()}"
             self._replica.events.error("slots_overlap", group=self._gossip.contradicted_by, reason=self.refusal)
         if state is None:
             return

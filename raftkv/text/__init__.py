@@ -5,5 +5,7 @@
 - `toml`: parses a settings file.
 - `passwords`: reads the files of passwords and secrets.
 - `units`: parses durations such as ``500ms`` and sizes such as ``64MB``.
+- `replacing`: replaces a file atomically.
+- `advice`: the codes of the commands that a node's reply advises.
 - `terminal`: makes users' text safe to print.
 """

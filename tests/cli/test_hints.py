@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv.admin.reporter import Hint
+from raftkv.text.advice import Advice
 from raftkv_cli import output
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.hints import options_for, shell_word
@@ -55,12 +56,20 @@ def test_the_options_keep_all_of_a_url_but_its_credentials(server, options):
             "n2 has lost its data; run raftkv member replace n2.",
             "n2 has lost its data; run `raftkv member replace n2 --group g1 --server a:1`.",
         ),
+        ("any words; run raftkv shard resume", "any words; run `raftkv shard resume --server a:1`"),
+        ("run raftkv shard enable first", "run `raftkv shard enable --server a:1` first"),
+        ("run raftkv member demote a.b first", "run `raftkv member demote a.b --group g1 --server a:1` first"),
+        ("run raftkv history to list", "run `raftkv history --group g1 --server a:1` to list"),
         ("the key `raftkv del a` exists", "the key `raftkv del a` exists"),
     ],
 )
 def test_only_hints_and_the_advice_of_nodes_get_options(text, expected):
     """The other shell does not have the variable."""
     assert printed(text, "--group", "g1", RAFTKV_SERVER="a:1") == expected
+
+
+def test_every_advice_of_a_node_has_its_hint():
+    assert [Hint[advice.name].value[0] for advice in Advice] == [advice.value for advice in Advice]
 
 
 @pytest.mark.long

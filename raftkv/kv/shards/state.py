@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from raftkv.errors import StateDamaged
 from raftkv.slots import HOME, SLOTS
+from raftkv.text.advice import Advice
 
 SHARDS_ROW: Final = b"mshards"
 """The encoded `ShardState`; absent unless sharding is enabled."""
@@ -114,7 +115,7 @@ class ShardState(Struct, frozen=True, array_like=True, dict=True):
         if self.phase is Phase.RETIRED:
             return f"the split that created group {self.group} was aborted; its nodes must join again with no data"
         if self.suspended:
-            return f"group {self.group} {self.suspended}; run raftkv shard resume"
+            return f"group {self.group} {self.suspended}; {Advice.SHARD_RESUME.code()}"
         return f"group {self.group} is waiting for its slots" if self.phase is Phase.WAITING else ""
 
     @cached_property

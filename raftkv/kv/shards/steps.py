@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from raftkv.errors import InvalidRequest
 from raftkv.kv.shards.state import Attempt, Group, GroupMember, Phase, ShardState, Split, ranges_of, remainder
 from raftkv.slots import HOME_SLOT
+from raftkv.text.advice import Advice
 
 RESTORED: Final = "was restored from a backup"
 RECOVERED: Final = "was recovered by force"
@@ -48,7 +49,7 @@ class _Step(Struct, frozen=True, array_like=True):
             InvalidRequest: the step does not fit `state`. A leader calls this to refuse a request with the reason.
         """
         if state is None:
-            raise InvalidRequest("sharding is not enabled; run raftkv shard enable first")
+            raise InvalidRequest(f"sharding is not enabled; {Advice.SHARD_ENABLE.code()} first")
         return self._after(state, at)
 
     def _after(self, state: ShardState, at: Context) -> ShardState | None:
