@@ -12,20 +12,21 @@ import argparse
 import json
 import os
 import platform
-import socket
 import statistics
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
+from itertools import count
 from pathlib import Path
 
 from raftkv_bench.machine import fsync_ms
 from raftkv_bench.plot_backend import pyplot, save
 from raftkv_bench.polling import BenchmarkFailed, wait_for
-from raftkv_bench.resp import ask, encode
+from raftkv_bench.resp import Connection, ask, encode
 from raftkv_bench.systems.raftkv import Raftkv
-from raftkv_bench.systems.servers import HOST, Node, in_new_directory
+from raftkv_bench.systems.servers import Node, in_new_directory
 
 SECONDS = 3.0
 WRITERS = 32
@@ -108,31 +109,17 @@ def enable_leases(cluster: Raftkv, leader: Node) -> None:
 
 def latency(node: Node, setting: str, request: Sequence[bytes]) -> dict[str, float]:
     """Return the p50 and p99 latency of `request` in ms, on a connection configured by the command `setting`."""
-    data = encode(*request)
+    data, command = encode(*request), request[:1]
     taken = []
-    with (
-        socket.create_connection((HOST, node.client_port), timeout=30) as connection,
-        connection.makefile("rb") as stream,
-    ):
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.sendall(encode(*setting.encode().split()))
-        expect(stream.readline(), b"+OK")
+    with Connection(node.client_port, timeout_s=30) as connection:
+        connection.call(*setting.encode().split())
         end = time.perf_counter() + SECONDS
         while (began := time.perf_counter()) < end:
-            connection.sendall(data)
-            line = stream.readline()
-            if line.startswith(b"$"):
-                stream.readline()
+            connection.socket.sendall(data)
+            connection.receive(command)
             taken.append((time.perf_counter() - began) * 1000)
-            if line.startswith(b"-"):
-                raise BenchmarkFailed(f"{request[0].decode()} failed with {line!r}")
     cuts = statistics.quantiles(taken, n=100)
     return {"p50": cuts[49], "p99": cuts[98]}
-
-
-def expect(line: bytes, wanted: bytes) -> None:
-    if not line.startswith(wanted):
-        raise BenchmarkFailed(f"expected {wanted!r}, got {line!r}")
 
 
 def losses(cluster: Raftkv, ack: str) -> dict[str, int]:
@@ -163,23 +150,11 @@ def losses(cluster: Raftkv, ack: str) -> dict[str, int]:
 
 def write_until_failure(node: Node, ack: str, prefix: bytes, keys: list[bytes]) -> None:
     """Write unique keys to `node` until a write fails, and append the acknowledged ones to `keys`."""
-    try:
-        with (
-            socket.create_connection((HOST, node.client_port), timeout=30) as connection,
-            connection.makefile("rb") as stream,
-        ):
-            connection.sendall(encode(b"RAFTKV.ACK", ack.encode()))
-            stream.readline()
-            number = 0
-            while True:
-                key = prefix + b"%d" % number
-                connection.sendall(encode(b"SET", key, VALUE))
-                if stream.readline() != b"+OK\r\n":
-                    return
-                keys.append(key)
-                number += 1
-    except OSError:
-        return
+    with suppress(OSError, BenchmarkFailed), Connection(node.client_port, timeout_s=30) as connection:
+        connection.call(b"RAFTKV.ACK", ack.encode())
+        for number in count():
+            connection.call(b"SET", key := prefix + b"%d" % number, VALUE)
+            keys.append(key)
 
 
 def find_missing(node: Node, keys: Sequence[bytes]) -> list[bool]:
@@ -188,17 +163,8 @@ def find_missing(node: Node, keys: Sequence[bytes]) -> list[bool]:
     Raises:
         BenchmarkFailed: The node replied with an error. A write that cannot be checked must not count as kept.
     """
-    lost = []
-    with (
-        socket.create_connection((HOST, node.client_port), timeout=60) as connection,
-        connection.makefile("rb") as stream,
-    ):
-        connection.sendall(b"".join(encode(b"EXISTS", key) for key in keys))
-        for _ in keys:
-            if (line := stream.readline()) not in (b":0\r\n", b":1\r\n"):
-                raise BenchmarkFailed(f"EXISTS failed with {line!r}")
-            lost.append(line == b":0\r\n")
-    return lost
+    with Connection(node.client_port) as connection:
+        return [found == 0 for found in connection.pipeline([(b"EXISTS", key) for key in keys])]
 
 
 def draw(results: Results, path: Path) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Self
 import hiredis
 
 from raftkv.net.loopback import HOST
+from raftkv_bench import connection
 from raftkv_bench.polling import BenchmarkFailed
 
 BATCH = 1_000
@@ -27,10 +28,10 @@ def ask(port: int, *arguments: bytes, timeout_s: float = 10.0) -> bytes | None:
     """
     try:
         with (
-            socket.create_connection((HOST, port), timeout=timeout_s) as connection,
-            connection.makefile("rb") as stream,
+            socket.create_connection((HOST, port), timeout=timeout_s) as connected,
+            connected.makefile("rb") as stream,
         ):
-            connection.sendall(encode(*arguments))
+            connected.sendall(encode(*arguments))
             line = stream.readline().rstrip()
             if line.startswith(b"$") and line != b"$-1":
                 content = stream.read(size := int(line[1:]))
@@ -40,46 +41,50 @@ def ask(port: int, *arguments: bytes, timeout_s: float = 10.0) -> bytes | None:
         return None
 
 
-class Connection:
-    """A connection that parses replies. Use it as a context manager."""
+class Connection(connection.Connection):
+    """A blocking connection to a local server. Use it as a context manager."""
 
-    def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection((HOST, port), timeout=60)
-        self._parser = hiredis.Reader()
+    def __init__(self, port: int, timeout_s: float = 60) -> None:
+        super().__init__(socket.create_connection((HOST, port), timeout=timeout_s))
+        self._received: list[Any] = []
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        self._socket.close()
+        self.socket.close()
 
     def call(self, *arguments: bytes) -> Any:
-        """Send one request and return its reply. Raises like `pipeline`."""
+        """Send one request and return its reply. Raises like `receive`."""
         return self.pipeline([arguments])[0]
 
     def pipeline(self, requests: Sequence[Sequence[bytes]]) -> list[Any]:
-        """Send `requests` together and return their replies.
+        """Send `requests` together and return their replies. Raises like `receive`."""
+        self.socket.sendall(b"".join(encode(*request) for request in requests))
+        return self.receive([request[0] for request in requests])
+
+    def receive(self, commands: Sequence[bytes]) -> list[Any]:
+        """Wait for the next replies, one for each of the `commands` that were sent.
 
         Raises:
             BenchmarkFailed: A reply is an error, or the connection closed.
         """
-        self._socket.sendall(b"".join(encode(*request) for request in requests))
-        replies = []
-        for request in requests:
-            while (reply := self._parser.gets()) is False:
-                if not (data := self._socket.recv(1 << 16)):
-                    raise BenchmarkFailed("the server closed the connection")
-                self._parser.feed(data)
+        try:
+            while len(self._received) < len(commands):
+                self._received += self.replies()
+        except ConnectionError as error:
+            raise BenchmarkFailed(str(error)) from error
+        replies, self._received = self._received[: len(commands)], self._received[len(commands) :]
+        for command, reply in zip(commands, replies, strict=True):
             if isinstance(reply, hiredis.ReplyError):
-                raise BenchmarkFailed(f"{request[0].decode()} failed: {reply}")
-            replies.append(reply)
+                raise BenchmarkFailed(f"{command.decode()} failed: {reply}")
         return replies
 
 
 def call(port: int, *arguments: bytes) -> Any:
-    """Send one request on a new connection, and return its parsed reply. Raises like `Connection.pipeline`."""
-    with Connection(port) as connection:
-        return connection.call(*arguments)
+    """Send one request on a new connection, and return its parsed reply. Raises like `Connection.receive`."""
+    with Connection(port) as server:
+        return server.call(*arguments)
 
 
 def key(number: int) -> bytes:
@@ -97,12 +102,10 @@ def fill(port: int, keys: range, value_bytes: int) -> None:
     """
     values = random.Random(value_bytes)
     batch = max(1, min(BATCH, (4 << 20) // value_bytes))
-    with socket.create_connection((HOST, port), timeout=60) as connection, connection.makefile("rb") as stream:
+    with Connection(port) as server:
         unanswered = 0
         for start in range(0, len(keys) + batch, batch):
             part = keys[start : start + batch]
-            connection.sendall(b"".join(encode(b"SET", key(number), values.randbytes(value_bytes)) for number in part))
-            for _ in range(unanswered):
-                if (line := stream.readline()) != b"+OK\r\n":
-                    raise BenchmarkFailed(f"SET failed with {line!r}")
+            server.socket.sendall(b"".join(encode(b"SET", key(each), values.randbytes(value_bytes)) for each in part))
+            server.receive([b"SET"] * unanswered)
             unanswered = len(part)

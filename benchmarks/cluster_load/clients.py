@@ -21,7 +21,7 @@ from raftkv.text.terminal import printable
 from raftkv_bench.cluster_load.nodes import code, connect
 from raftkv_bench.cluster_load.phases import Phase, Request
 from raftkv_bench.cluster_load.routing import SILENT_S, Node, Routing
-from raftkv_bench.loads.connection import Connection
+from raftkv_bench.connection import Connection
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode
 

@@ -7,7 +7,6 @@ redis_benchmark       runs redis-benchmark
 etcd_tools            runs etcd's `benchmark` and `etcdctl check perf`
 kazoo_client          load generator for ZooKeeper
 generator             open-loop and closed-loop load generator for RESP
-connection            the pipelined connection that it shares with `cluster_load`
 noisy_neighbour       clients that overuse a server
 resending             producers that time out and resend
 grpc                  minimal gRPC client

@@ -9,9 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from itertools import cycle, islice
 
-import hiredis
-
 from raftkv.net.loopback import HOST
+from raftkv_bench.connection import StreamReplies
 from raftkv_bench.loads.closed_loop import WARM_UP_SHARE, Load, Measured
 from raftkv_bench.loads.grpc import Channel, message
 from raftkv_bench.polling import BenchmarkFailed
@@ -64,17 +63,11 @@ def resp_load(port: int, load: Load) -> Measured:
     requests = cycle([encode(load.operation.encode(), key(number), *value) for number in numbers])
 
     def client(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Send:
-        parser = hiredis.Reader()
+        replies = StreamReplies(reader)
 
         async def send() -> None:
             writer.write(b"".join(islice(requests, load.pipeline)))
-            for _ in range(load.pipeline):
-                while (reply := parser.gets()) is False:
-                    if not (data := await reader.read(1 << 16)):
-                        raise BenchmarkFailed("the server closed the connection")
-                    parser.feed(data)
-                if isinstance(reply, hiredis.ReplyError):
-                    raise BenchmarkFailed(f"{load.operation} failed: {reply}")
+            await replies.last_of(load.pipeline, load.operation)
 
         return send
 

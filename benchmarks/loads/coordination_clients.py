@@ -9,10 +9,8 @@ import asyncio
 from abc import ABC, abstractmethod
 from typing import Any
 
-import hiredis
-
+from raftkv_bench.connection import StreamReplies
 from raftkv_bench.loads.grpc import Channel, fields_of, message
-from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import encode
 
 _STREAM = b"RAFTKV.REGISTRY.STREAM"
@@ -57,9 +55,8 @@ class RaftkvClient(Client):
     """raftkv's commands over RESP."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader = reader
         self._writer = writer
-        self._parser = hiredis.Reader()
+        self._replies = StreamReplies(reader)
         self._watched = b""
 
     async def ask(self, *words: bytes | int) -> Any:
@@ -69,19 +66,10 @@ class RaftkvClient(Client):
             BenchmarkFailed: The reply is an error, or the connection closed.
         """
         self._send(*words)
-        return await self._receive(words[0])
+        return await self._replies.last_of(1, words[0])
 
     def _send(self, *words: bytes | int) -> None:
         self._writer.write(encode(*(word if isinstance(word, bytes) else b"%d" % word for word in words)))
-
-    async def _receive(self, command: bytes | int) -> Any:
-        while (reply := self._parser.gets()) is False:
-            if not (data := await self._reader.read(1 << 16)):
-                raise BenchmarkFailed("raftkv closed the connection")
-            self._parser.feed(data)
-        if isinstance(reply, hiredis.ReplyError):
-            raise BenchmarkFailed(f"{command!r} failed: {reply}")
-        return reply
 
     async def put(self, key: bytes, value: bytes) -> None:
         await self.ask(b"RAFTKV.REGISTRY.PUT", key, value)
@@ -106,7 +94,7 @@ class RaftkvClient(Client):
         self._send(_STREAM, (await self.ask(b"RAFTKV.REGISTRY.RANGE", key))[0], 0, key)
 
     async def changes(self) -> list[bytes]:
-        *pushed, cursor, events = await self._receive(_STREAM)
+        *pushed, cursor, events = await self._replies.last_of(1, _STREAM)
         if not pushed:
             self._send(_STREAM, cursor, 0, self._watched)
         return [event[1] for event in events]

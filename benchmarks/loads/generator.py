@@ -25,9 +25,9 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.net.loopback import HOST
+from raftkv_bench.connection import Connection
 from raftkv_bench.histogram import encoded
 from raftkv_bench.loads.closed_loop import run_tool
-from raftkv_bench.loads.connection import Connection
 from raftkv_bench.polling import BenchmarkFailed
 
 GRACE_S = 30.0

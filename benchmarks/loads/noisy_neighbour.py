@@ -27,6 +27,7 @@ from msgspec import Struct
 
 from raftkv.net.loopback import HOST
 from raftkv.server.rlimit import raise_limit
+from raftkv_bench.connection import Connection
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed
 
 RECEIVE_BYTES = 1 << 18
@@ -97,14 +98,13 @@ class NeighbourProcess:
         return msgspec.json.decode(output, type=NeighbourResult)
 
 
-class _Connection:
+class _Connection(Connection):
     """One client connection."""
 
     def __init__(self, plan: Neighbour) -> None:
-        self.socket = socket.create_connection((HOST, plan.port), timeout=WAIT_SECONDS)
+        super().__init__(socket.create_connection((HOST, plan.port), timeout=WAIT_SECONDS), RECEIVE_BYTES)
         self.socket.setblocking(False)
         self._plan = plan
-        self._reader = hiredis.Reader()
         self._begin()
 
     def _begin(self) -> None:
@@ -118,19 +118,16 @@ class _Connection:
         return (selectors.EVENT_READ if self._plan.reads else 0) | (selectors.EVENT_WRITE if self._unsent else 0)
 
     def send(self) -> None:
-        """Send as much as the socket accepts."""
+        """Send as much as the socket accepts. All connections share the pipeline's bytes, which may be many."""
         self._unsent = self._unsent[self.socket.send(self._unsent) :]
         if not (self._unsent or self._plan.reads):
             self._begin()
 
     def receive(self, waited: defaultdict[str, array[float]]) -> None:
         """Record each reply's latency in seconds by error code, and restart the pipeline after the last reply."""
-        data = self.socket.recv(RECEIVE_BYTES)
-        if not data:
-            raise ConnectionResetError
-        self._reader.feed(data)
+        replies = self.replies()
         now = time.perf_counter()
-        while (reply := self._reader.gets()) is not False:
+        for reply in replies:
             waited[str(reply).partition(" ")[0] if isinstance(reply, hiredis.ReplyError) else NO_ERROR].append(
                 now - self._began
             )

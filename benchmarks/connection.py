@@ -1,11 +1,16 @@
-"""The pipelined RESP connection of the load generators."""
+"""Pipelined RESP connections, over a socket or an asyncio stream."""
 
 from __future__ import annotations
 
 import socket
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import hiredis
+
+from raftkv_bench.polling import BenchmarkFailed
+
+if TYPE_CHECKING:
+    import asyncio
 
 
 class Connection:
@@ -50,3 +55,27 @@ class Connection:
         except hiredis.ProtocolError as error:
             raise ConnectionError("the server does not speak the Redis protocol") from error
         return found
+
+
+class StreamReplies:
+    """Parses the replies that arrive on `stream`."""
+
+    def __init__(self, stream: asyncio.StreamReader) -> None:
+        self._stream = stream
+        self._reader = hiredis.Reader()
+
+    async def last_of(self, count: int, command: object) -> Any:
+        """Read `count` replies to `command`, and return the last.
+
+        Raises:
+            BenchmarkFailed: A reply is an error, or the connection closed.
+        """
+        reply = None
+        for _ in range(count):
+            while (reply := self._reader.gets()) is False:
+                if not (data := await self._stream.read(1 << 16)):
+                    raise BenchmarkFailed("the server closed the connection")
+                self._reader.feed(data)
+            if isinstance(reply, hiredis.ReplyError):
+                raise BenchmarkFailed(f"{command!r} failed: {reply}")
+        return reply
