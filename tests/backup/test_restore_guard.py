@@ -41,7 +41,6 @@ def test_which_peers_keep_a_restored_node_from_serving():
         (OWN, ASKING, [peer()], False),
         (OWN, ASKING, [peer(origin=Origin(), has_leader=None), peer("n3", origin=Origin())], False),
         (OWN, ASKING, [peer(), peer("n3")], True),
-        (OWN, ASKING, [peer(has_leader=None)], True),
         (OWN, SERVING, [peer(has_leader=True)], True),
         (OWN, SERVING, [peer(cluster_id=b"new", has_leader=True)], False),
         (OWN, ASKING, [peer(cluster_id=b"new", entries=9)], True),

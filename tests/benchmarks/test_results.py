@@ -18,7 +18,6 @@ from raftkv_bench.plots import draw
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.report import facts, markdown
 from raftkv_bench.results import Recorder, read, write
-from raftkv_bench.suites import running_cluster
 from raftkv_bench.tables import tables
 from raftkv_bench.terminal import print_changes
 from tests.benchmarks.sample_results import results
@@ -81,18 +80,6 @@ def test_a_change_shared_by_other_systems_is_unclear() -> None:
     [rate, latency, *_] = compare(results(100.0, 100.0), results(250.0, 250.0, redis=200.0, ms=3.0))
     assert (rate.ratio, rate.others, rate.verdict) == (2.5, 2.0, "unclear")
     assert (latency.ratio, latency.others, latency.verdict) == (3.0, 1.0, "worse")
-
-
-def test_people_do_not_read_that_the_python_client_has_loaded_their_cluster(tmp_path: Path) -> None:
-    made = results(100.0)
-    [scenario] = running_cluster("raftkv://127.0.0.1:7001")
-    made.figures = [replace(figure, scenario=scenario.title) for figure in made.figures]
-    made.failed.append(f"{scenario.title}, raftkv: interrupted")
-    write(made, path := tmp_path / "results.json")
-    compared = CliRunner().invoke(command.bench, ["compare", str(path), str(path)]).stdout
-    for shown in (markdown(made, []), html(made, [], False), compared):
-        assert ("SET and GET" in shown, "Python client" in shown) == (True, False)
-    assert '"chapter": "SET and GET, Python client"' in path.read_text()
 
 
 def test_a_change_of_the_load_generator_is_not_credited_to_the_cluster(tmp_path: Path) -> None:

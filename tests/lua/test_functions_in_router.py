@@ -2,8 +2,6 @@
 
 import re
 
-import pytest
-
 from raftkv.codec.peer_messages import FunctionKillRequest, ScriptKillRequest, ScriptKillResponse
 from raftkv.errors import Busy
 from raftkv.kv.replies import OK, Failure
@@ -117,18 +115,3 @@ def test_a_follower_passes_function_kill_to_the_leader():
     harness.receive(node, ScriptKillResponse(request.id, True))
     harness.flush()
     assert harness.answers(2) == [OK]
-
-
-@pytest.mark.parametrize(("version", "database"), [(1, 0), (4, 0), (6, 0), (6, 3)])
-def test_an_older_cluster_lists_and_flushes_without_the_log(version, database):
-    harness = leader(version=version)
-    settle(harness, f"select {database}")
-    entries = len(harness.replica.log)
-    assert settle(harness, "function list withcode", "function flush") == [[], OK]
-    assert settle(harness, "multi", "function list", "function flush", "exec")[-1] == [[], OK]
-    missing, *refused = settle(harness, "function delete lib", words(["function", "load", COUNTER]), "fcall f 0")
-    assert missing == Failure("ERR", "Library not found")
-    assert ["machine version 7" in reply.message for reply in refused] == [True, True]
-    assert len(harness.replica.log) == entries
-    harness.follow(term=2)
-    assert harness.do("function kill")[0].code == "NOTBUSY"

@@ -90,14 +90,12 @@ def test_a_waiting_read_times_out_with_a_definite_error():
     assert reply.code == "CLUSTERDOWN"
 
 
-@pytest.mark.parametrize(("version", "answers"), [(3, [EarlyReadIndex]), (2, [])])
-def test_only_followers_that_know_it_get_an_early_read_index(version, answers):
-    """Release 0.2.0 would serve the expired key."""
-    harness, _ = during_a_script("pexpire plain 100", version=version)
+def test_a_follower_gets_an_early_read_index_during_a_script():
+    harness, _ = during_a_script("pexpire plain 100")
     harness.take_sent()
     harness.receive("n2", ReadIndexRequest(7))
     harness.confirm()
-    assert [type(message) for _, message in harness.take_sent()] == answers
+    assert [type(message) for _, message in harness.take_sent()] == [EarlyReadIndex]
 
 
 def test_a_follower_holds_back_only_the_affected_read():

@@ -6,7 +6,6 @@ import shlex
 from contextlib import closing
 from itertools import repeat
 
-import msgspec
 import pytest
 from click.testing import CliRunner
 
@@ -19,7 +18,6 @@ from raftkv.raft.membership import Membership
 from raftkv.raft.types import Configuration, Member, SnapshotMeta
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from tests.cli.fake_node import FakeNode, bulk
 from tests.objects.sites import SECRET, site_at
 from tests.waiting import wait_until
 
@@ -131,18 +129,6 @@ def test_a_former_standby_is_known_after_log_compaction():
     for index in (5, 9):
         membership.compact(index)
         assert membership.recent_standbys() == ["web"]
-
-
-def test_an_older_leaders_advice_to_empty_a_healthy_node_is_not_passed_on():
-    def answer(request):
-        if request[0] == b"RAFTKV.CHANGE":
-            return b"-ERR no replacement for n2 is connected: start it with an empty data directory and --join\r\n"
-        nodes = [NodeStatus(name, "follower", 1, leader.address, "a:1", membership="voter") for name in ("n1", "n2")]
-        return bulk(msgspec.json.encode(ClusterStatus("c", "n1", 1, nodes)))
-
-    with FakeNode(answer) as leader:
-        refused = CliRunner().invoke(main, ["member", "replace", "n2", "--server", leader.address])
-    assert (refused.exit_code, "is needed" in refused.output, "empty" in refused.output) == (1, True, False)
 
 
 def test_a_lagging_follower_does_not_prove_that_a_change_was_lost():

@@ -182,7 +182,7 @@ def test_a_change_that_is_under_way_is_waited_for(make: MakeObject, monkeypatch:
 
     with monkeypatch.context() as patch:
         patch.setattr(
-            member, "cluster", lambda now=False: under_way() if current_thread() is main_thread() else look(now=now)
+            member, "cluster", lambda **options: under_way() if current_thread() is main_thread() else look(**options)
         )
         member.change("add", str(node.selfNode))
     assert len(looks) == 3
