@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -17,6 +16,7 @@ from msgspec import Struct
 from raftkv.admin.cluster import Admin
 from raftkv.admin.servers import client_settings
 from raftkv.admin.sharding.groups import FoundGroup
+from raftkv.backup.redaction import redacted
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import InvalidSettings, ReplyError, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
@@ -25,8 +25,8 @@ from raftkv.text.terminal import printable
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.default_server import DEFAULT_DIRECTORY
 from raftkv_cli.config.file import config_option
-from raftkv_cli.config.node_password import check_password_source, ignored_password
-from raftkv_cli.config.options import Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
+from raftkv_cli.config.node_password import check_password_source, check_secret_variables, ignored_password
+from raftkv_cli.config.options import PREFIX, Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
 from raftkv_cli.config.server_option import DEFAULT_SERVER
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.devcluster.groups import form_groups, in_groups
@@ -140,11 +140,12 @@ def start(
     ports = Ports.from_base(base_port, nodes * groups)
     if ports.admin[-1] > 65535:
         raise InvalidSettings(f"the last node would need port {ports.admin[-1]}; choose a lower --base-port")
-    specs = plan(
-        data_dir.absolute(), ports, tuple(_node_arguments(ctx))
-    )  # absolute, so that the printed restart command works from any directory
-    specs = in_groups(specs, nodes)
+    arguments, variables = _node_settings(ctx)
+    # The path is absolute, so that the printed restart command works from any directory.
+    specs = plan(data_dir.absolute(), ports, arguments)
+    specs = in_groups([msgspec.structs.replace(spec, variables=variables) for spec in specs], nodes)
     warn_of_ignored("data_dir")
+    check_secret_variables(ctx, data_dir / specs[0].name)
     if ignored := ignored_password(ctx):
         click.echo(f"warning: {ignored}", err=True)
     check_password_source(ctx, data_dir / specs[0].name)
@@ -205,13 +206,19 @@ def _banner(specs: list[NodeSpec], data_dir: Path, logs: bool) -> list[str]:
     ]
 
 
-def _node_arguments(ctx: click.Context) -> Iterator[str]:
-    """Yield the command-line options that pass this command's node settings, whatever their source, to a node."""
+def _node_settings(ctx: click.Context) -> tuple[tuple[str, ...], dict[str, str]]:
+    """Return the options and the variables that pass this command's node settings, whatever their source, to a node."""
+    arguments: list[str] = []
+    variables: dict[str, str] = {}
     for setting in settings_of(ctx.command).values():
         explicit = ctx.get_parameter_source(str(setting.name)) is not ParameterSource.DEFAULT
         if explicit and not setting.key.startswith(f"{DEVELOPMENT}."):
             value = ctx.params[str(setting.name)]
-            yield from setting.as_options(value.absolute() if isinstance(value, Path) else value)
+            if isinstance(value, str) and redacted(value) != value:  # other users can read a command line
+                variables[PREFIX + setting.key.upper()] = value
+            else:
+                arguments += setting.as_options(value.absolute() if isinstance(value, Path) else value)
+    return tuple(arguments), variables
 
 
 @cluster.command()

@@ -193,7 +193,8 @@ class Supervisor:
     def _by_hand(self, spec: NodeSpec) -> str:
         """Return a command line that runs the node whatever modules the working directory holds."""
         python, *arguments = spec.command(self._nodes.specs)
-        return shlex.join([python, "-P", *arguments])
+        variables = "".join(f'{name}="${{{name}:?}}" ' for name in spec.variables)  # the shell fails if one is unset
+        return variables + shlex.join([python, "-P", *arguments])
 
 
 def echo(text: str, *, err: bool = False) -> None:

@@ -74,7 +74,7 @@ def test_a_node_takes_a_password_that_is_unambiguous_or_already_applied(monkeypa
 @pytest.mark.parametrize(
     ("variable", "words"),
     [
-        ("RAFTKV_PASSWORD", ["config", "check", *NODE, "--data-dir", "new", "--cluster", "n1=127.0.0.1:2"]),
+        ("RAFTKV_PASSWORD", ["config", "check", *NODE, "--data-dir", "new", "--join", "127.0.0.1:3"]),
         ("RAFTKV_CLUSTER_NAME", ["init", "prod", "--node", "n1=10.0.0.1"]),
         ("RAFTKV_DATA_DIR", ["init", "prod", "--node", "n1=10.0.0.1"]),
     ],
@@ -83,6 +83,46 @@ def test_a_variable_that_has_no_effect_is_reported(variable, words):
     """The command still works."""
     result = CliRunner().invoke(main, words, env={variable: "value"})
     assert (result.exit_code, f"warning: {variable}" in result.output) == (0, True)
+
+
+def test_cluster_start_keeps_a_backups_password_off_the_command_lines(monkeypatch):
+    url, planned = "sftp://backup:hunter2@127.0.0.1:9/backups", []
+    monkeypatch.setattr(
+        "raftkv_cli.commands.cluster.check_same_cluster", lambda _, specs: planned.extend(specs) or 1 / 0
+    )
+    CliRunner().invoke(main, ["cluster", "start"], env={"RAFTKV_BACKUP_TO": url})
+    assert [spec.variables for spec in planned] == [{"RAFTKV_BACKUP_TO": url}] * 3
+    assert "hunter2" not in " ".join(planned[0].command(planned))
+
+
+FOUNDER = (*NODE, "--data-dir", "new", "--cluster", "n1=127.0.0.1:2")
+
+
+@pytest.mark.parametrize("command", [("node", *FOUNDER), ("config", "check", *FOUNDER), ("cluster", "start")])
+@pytest.mark.parametrize("name", ["PASSWORD", "SECRET", "SECOND_SECRET", "BACKUP_KEY"])
+def test_a_secret_that_a_node_would_ignore_is_refused(monkeypatch, command, name):
+    monkeypatch.setattr("raftkv.server.process.main.run", pytest.fail)
+    monkeypatch.setattr("raftkv_cli.commands.cluster.cluster_lock", pytest.fail)
+    result = CliRunner().invoke(main, [*command, "--backup-to", "backups"], env={f"RAFTKV_{name}": "hunter2"})
+    assert result.exit_code == (1 if command[0] == "config" else 2)
+    assert (f"RAFTKV_{name}_FILE" in result.output, "hunter2" in result.output) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("variable", "options"),
+    [
+        ("RAFTKV_PASSWORD", (*FOUNDER, "--password-file", "admin")),
+        ("RAFTKV_PASSWORD", (*NODE, "--cluster", "n1=127.0.0.1:2")),
+        ("RAFTKV_BACKUP_KEY", FOUNDER),
+    ],
+    ids=["a file", "a stored password", "no backups"],
+)
+def test_a_secret_that_a_node_does_not_need_is_allowed(directory, monkeypatch, variable, options):
+    default = User(b"default", passwords=(password_hash(b"set by ACL SETUSER"),))
+    known = KnownUsers(UserTable(Summary(revision=3), (default,)))
+    users_file.store(OsDisk(directory / "data"), users_file.USERS_PATH, msgspec.msgpack.encode(known))
+    monkeypatch.setenv(variable, "hunter2")
+    assert settings_from(parsed(("node",), *options)).name == "n1"
 
 
 @pytest.mark.parametrize("command", ["create", "verify", "restore"])
