@@ -7,6 +7,7 @@ only after all of them have run, while threads still work. The finaliser of such
 from __future__ import annotations
 
 import atexit
+import ctypes
 import os
 import sys
 import threading
@@ -30,6 +31,12 @@ def run_last(step: Callable[[], None], *, final: bool = False) -> None:
                 threading._register_atexit(_run_steps)  # type: ignore[attr-defined]
     if step not in _steps:
         _steps.insert(0 if final else len(_steps), step)
+
+
+def exit_with_failure() -> None:
+    """Make 1 the exit status of this exiting process. Python has already chosen another, but still has files to flush."""
+    libc = ctypes.CDLL(None)
+    libc["__cxa_atexit"](libc["_exit"], ctypes.c_void_p(1), None)
 
 
 def _skips_atexit() -> bool:

@@ -1,4 +1,8 @@
-"""Connects the router's access control to the client port, the password file and the data directory."""
+"""Connects the router's access control to the client port, the password file and the data directory.
+
+It also decides on *protected mode*: while the default user may do everything without a password, only the node's own
+machine is served. That is decided at each change of users, because ACL SETUSER can set or remove the password.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +35,7 @@ class AccessWiring:
         clients: the client port.
         runtime: runs the saving off the event loop.
         events: the node's log.
+        trusts_network: serve other machines even without a password.
 
     Raises:
         StorageError: the disk failed.
@@ -44,7 +49,10 @@ class AccessWiring:
         clients: ClientServer,
         runtime: EventLoopRuntime,
         events: EventLogger,
+        *,
+        trusts_network: bool = False,
     ) -> None:
+        self._trusts_network = trusts_network
         self._access = access
         self._password = password
         self._disk = disk
@@ -80,6 +88,7 @@ class AccessWiring:
         before, self._audited = self._audited, access.directory.users
         access.audit.passwords_changed(before, self._audited, access.directory.file_hash)
         self._clients.requires_authentication = access.needs_login
+        self._protect()
         if access.proposals.reset_id in access.directory.table.summary.resets:
             access.proposals.reset_id = None
             self._events.warning("default_user_reset", has_password=self._password is not None)
@@ -91,6 +100,13 @@ class AccessWiring:
             reason = "the default user's password was changed after this file was applied; update the file"
             self._events.warning("password_file_outdated", reason=reason)
         self._save()
+
+    def _protect(self) -> None:
+        clients, was_protected = self._clients, self._clients.is_protected
+        clients.is_protected = not (self._trusts_network or self._access.restricted)
+        if clients.is_protected and not was_protected:
+            for connection_id in clients.remote_clients():
+                self._access.expel(connection_id)
 
     def _save(self) -> None:
         directory = self._access.directory

@@ -14,12 +14,13 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from raftkv.events import EventLogger
+from raftkv.kv.replies import Failure
 from raftkv.router.frontend.stopping import STOPPING
 from raftkv.router.overload.limits import SWEEP_MS
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections
 from raftkv.server.settings import Address, Limits
-from raftkv.server.sockets import accept_all, descriptors, keep_alive, own_addresses, ports_of
+from raftkv.server.sockets import accept_all, descriptors, is_from_another_machine, keep_alive, own_addresses, ports_of
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort
 
@@ -33,6 +34,11 @@ _SWEEP_SECONDS: Final = SWEEP_MS / 1_000
 _QUIET_SECONDS: Final = 0.05
 _FINISH_ROUNDS: Final = 20
 """A stopping node reads incomplete requests until nothing moves for `_QUIET_SECONDS`, at most this many times."""
+_PROTECTED: Final = Failure(
+    "DENIED",
+    "this node knows no password, so it serves only its own machine. Give the nodes one (--password-file, password= "
+    "or a SyncObj's clientPassword=), or --insecure (insecure=True) if the network is trusted",
+)
 _TLS_REQUIRED: Final = b"-ERR this port requires TLS; use raftkvs://, rediss:// or --tls-ca\r\n"
 
 
@@ -83,6 +89,8 @@ class ClientServer(ClientConnections):
         self._open = False
         self.on_in_process: Callable[[int], None] = lambda connection_id: None
         """Called with the id of each new in-process connection."""
+        self.is_protected = False
+        """Whether new clients from other machines are refused, as in Redis's protected mode."""
         self._accepting: set[asyncio.Future[None]] = set()  # accepted sockets that have no transport yet
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
@@ -181,8 +189,18 @@ class ClientServer(ClientConnections):
         super().client_connected(client)
         if type(client) is _InProcessConnection:
             self.on_in_process(client.id)
+        elif self.is_protected and client.id and is_from_another_machine(client.transport):
+            client.refuse_input(_PROTECTED)
         elif type(client) is _SentinelConnection and client.id:  # a rejected connection has no id
             self.sink.opened_at_sentinel(client.id)
+
+    def shields(self, address: Address) -> bool:
+        """Return whether other machines are kept from `address`. At a loopback one, they come through a local proxy."""
+        return self.is_protected and not address.is_loopback
+
+    def remote_clients(self) -> list[int]:
+        """Return the ids of the connections from other machines."""
+        return [client.id for client in self._clients.values() if is_from_another_machine(client.transport)]
 
     def has_room_for(self, client: ClientConnection) -> bool:
         """Also refuse a TCP connection if the process is short of descriptors, for whatever reason."""

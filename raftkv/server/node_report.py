@@ -36,7 +36,7 @@ def node_report(
         clients_rejected=clients.connections_rejected,
         settings={name: int(value) for name, value in numbers.items() if isinstance(value, int)},
         emulate_redis=settings.emulate_redis,
-        listeners=_listeners(settings, node),
+        listeners=_listeners(settings, node, clients),
         certificate_expires_at=None if settings.tls is None else settings.tls.expires_at,
         ca_expires_at=None if settings.tls is None else settings.tls.ca_expires_at,
         backup_interval_ms=None if backups is None else backups.interval_ms,
@@ -47,17 +47,16 @@ def node_report(
     )
 
 
-def _listeners(settings: NodeSettings, node: NodeAssembly) -> list[Listener]:
+def _listeners(settings: NodeSettings, node: NodeAssembly, clients: ClientServer) -> list[Listener]:
     tls = settings.tls
     encrypted = tls is not None and not tls.optional
     found = []
     if not settings.private:
         needs_login = node.router.access.needs_login or (encrypted and settings.tls_auth_clients)
-        found.append(
-            Listener("client", str(settings.client), settings.client_port_is_reachable, needs_login, encrypted)
-        )
+        exposed = settings.client_port_is_reachable and not clients.shields(settings.client)
+        found.append(Listener("client", str(settings.client), exposed, needs_login, encrypted))
         if settings.sentinel is not None:
-            exposed = not settings.sentinel.is_loopback
+            exposed = not (settings.sentinel.is_loopback or clients.is_protected)
             found.append(Listener("sentinel", str(settings.sentinel), exposed, needs_login, encrypted))
     peer_is_local = settings.peer.is_loopback and settings.peer_address.is_loopback
     needs_proof = settings.secret is not None or encrypted  # between nodes, TLS is mutual

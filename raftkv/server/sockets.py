@@ -27,6 +27,14 @@ LOOKUP_SECONDS = 120.0
 _Result = TypeVar("_Result")
 
 
+def is_from_another_machine(transport: asyncio.BaseTransport) -> bool:
+    """Return whether an accepted connection has crossed a network. A local one has the address that it has dialed."""
+    ours, theirs = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
+    if not isinstance(ours, tuple) or Address(*ours[:2]).is_loopback:  # a Unix socket has no tuple
+        return False
+    return not theirs or not (theirs[0] == ours[0] or Address(*theirs[:2]).is_loopback)
+
+
 async def resolve_own(addresses: Iterable[Address | None], stop: asyncio.Event) -> bool:
     """Resolve the host names that a node will listen at, so that listening does not wait. False if `stop` is set first.
 

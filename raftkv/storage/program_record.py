@@ -1,8 +1,9 @@
-"""What the processes of a shared node with `take_over` must remember for as long as any of them runs.
+"""What the processes of a shared node with `restore_if_empty` must remember for as long as any of them runs.
 
-A start of such a node fences every other instance. That is right when a program starts, and wrong when its node only
+A start with `take_over` fences every other instance. That is right when a program starts, and wrong when its node only
 passes to another of its processes. So each process holds a shared lock on one file, and a process that finds no other
 holder empties it. The file has one byte once the node has run, followed by the reason if it was fenced.
+Without `take_over`, it has another byte if the program found the directory empty.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Final
 from raftkv.errors import StorageError
 
 _HAS_RUN: Final = b"\n"
+_BEGAN_EMPTY: Final = b"0"
 _MAX_BYTES: Final = 4096
 
 
@@ -47,6 +49,14 @@ class ProgramRecord:
     def record_run(self, why_fenced: str = "") -> None:
         """Record that the node has started, or was fenced. The caller holds the lock of the `MeetingPoint`."""
         os.pwrite(self._file.fileno(), _HAS_RUN + why_fenced.encode(errors="replace"), 0)
+
+    def began_empty(self) -> bool:
+        """Return whether `record_empty_start` was called in this program."""
+        return self._read() == _BEGAN_EMPTY
+
+    def record_empty_start(self) -> None:
+        """Record that a node without `take_over` has found no data. The caller holds the lock of the `MeetingPoint`."""
+        os.pwrite(self._file.fileno(), _BEGAN_EMPTY, 0)
 
     def close(self) -> None:
         """Leave the program."""

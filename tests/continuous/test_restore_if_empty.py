@@ -9,7 +9,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from raftkv.backup.restore import build
-from raftkv.errors import BackupError, InvalidSettings
+from raftkv.errors import BackupError, InvalidSettings, Unavailable
 from raftkv.server.backup import upkeep
 from raftkv.server.startup import empty_directory
 from tests.backup.samples import PASSPHRASE, backed_up, filled
@@ -65,7 +65,7 @@ def test_scheduled_backups_are_enough(tmp_path, backups):
     with node_at(tmp_path / "a") as node:
         node.client.set("key", "value")
     for name in "abc":
-        with node_at(tmp_path / name, backup_to=backups, restore_if_empty=True) as node:
+        with node_at(tmp_path / name, backup_to=backups, restore_if_empty=True, history_ms=0) as node:
             assert node.client.get("key") == b"value"
             eventually(lambda node=node: node.status().report.last_backup_ms)
 
@@ -123,8 +123,44 @@ def test_a_log_that_lost_all_its_pieces_gives_a_warning(tmp_path, backups, runs,
     assert warning in reason
 
 
-def test_a_directory_with_data_is_not_touched_and_its_writes_are_a_fork(tmp_path, backups):
-    assert [count_run(tmp_path / name, backups) for name in "abba"] == [1, 2, 3, 2]
+def test_a_directory_that_a_later_run_has_continued_is_refused(tmp_path):
+    backups = tmp_path / "backups"
+    backups.mkdir()
+    assert [count_run(tmp_path / name, backups) for name in "abb"] == [1, 2, 3]
+    with pytest.raises(BackupError, match="outdated"):
+        count_run(tmp_path / "a", backups)
+    assert count_run(tmp_path / "c", backups) == 4
+    (tmp_path / "new").mkdir()
+    assert count_run(tmp_path / "a", tmp_path / "new") == 2
+
+
+def test_an_outdated_directory_is_refused_after_retention_has_deleted_its_log(tmp_path, backups):
+    count_run(tmp_path / "a", backups)
+    [log] = backups.glob("*-log-*")
+    assert [count_run(tmp_path / name, backups, backup_keep=1) for name in "bcd"] == [2, 3, 4]
+    assert not log.exists()
+    with pytest.raises(BackupError, match="outdated"):
+        count_run(tmp_path / "a", backups)
+
+
+def test_an_outdated_directory_stops_when_its_store_returns(tmp_path, backups):
+    assert [count_run(tmp_path / name, backups) for name in "ab"] == [1, 2]
+    away = backups.rename(tmp_path / "away")
+    with logging_node(tmp_path / "a", backups, restore_if_empty=True) as node:
+        away.rename(backups)
+        eventually(lambda: node._ownership.run.ends(0))
+        with pytest.raises(Unavailable, match="outdated"):
+            node.client.get("runs")
+    assert count_run(tmp_path / "c", backups) == 3
+
+
+def test_a_stray_copy_does_not_keep_a_directory_that_has_written_on_from_starting(tmp_path, backups):
+    with logging_node(tmp_path / "a", backups, restore_if_empty=True) as node:
+        node.client.incr("runs")
+        wait_for_backup(node)
+        assert count_run(tmp_path / "stray", backups) == 2
+        node.client.set("runs", 10)
+    assert count_run(tmp_path / "a", backups) == 11
     assert_refused(tmp_path / "c", backups, "forked")
 
 
@@ -174,11 +210,6 @@ def test_a_first_start_that_failed_leaves_an_empty_directory(tmp_path, backups):
 def test_contradictory_settings_are_refused(tmp_path, settings):
     with pytest.raises(InvalidSettings, match=r"restore_if_empty|backup_log_ms"):
         logging_node(tmp_path / "data", tmp_path, restore_if_empty=True, **settings)
-
-
-def test_a_node_without_a_log_warns(tmp_path, backups):
-    with capture_logs() as events, node_at(tmp_path / "data", backup_to=backups, restore_if_empty=True):
-        assert "backup_log_off" in [event["event"] for event in events]
 
 
 def test_an_idle_node_finds_that_its_predecessor_has_written_on(tmp_path, backups, monkeypatch):

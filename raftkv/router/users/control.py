@@ -206,6 +206,11 @@ class AccessControl:
             if gave_password or is_busy:
                 self._disconnect(connection)
 
+    def expel(self, connection_id: int) -> None:
+        """Execute no further request of a connection, and close it after the replies that are ready."""
+        if (connection := self._connections.get(connection_id)) is not None:
+            _close(connection)
+
     def _listens(self, connection: Connection) -> bool:
         return connection.subscribed or self._monitors.watches(connection)
 

@@ -285,4 +285,5 @@ class LogUpkeep:
             self._worker.free_memory()
 
     def close(self) -> None:
+        """Release the worker's threads, once the schedule has stopped."""
         self._worker.close()

@@ -20,7 +20,7 @@ from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
 from raftkv.server.monitoring.node_metrics import inventory_metrics, member_lags, node_metrics, tls_metrics
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.runtime import EventLoopRuntime
-from raftkv.server.tls import NodeTls
+from raftkv.server.settings import NodeSettings
 from raftkv.server.wiring import NodeIo
 
 _EQUIVALENT_REQUESTS: Final = ([b"raftkv.task.counts"], [b"raftkv.lock.holders", b""])
@@ -30,8 +30,9 @@ _EQUIVALENT_REQUESTS: Final = ([b"raftkv.task.counts"], [b"raftkv.lock.holders",
 class NodePages:
     """Implements `http.Details` for the node of `io`. The constructor starts taking samples for the live page."""
 
-    def __init__(self, io: NodeIo, tls: NodeTls | None, runtime: EventLoopRuntime) -> None:
-        self._tls = tls
+    def __init__(self, io: NodeIo, settings: NodeSettings, runtime: EventLoopRuntime) -> None:
+        self._tls = settings.tls
+        self._is_on_loopback = settings.admin is None or settings.admin.is_loopback
         self._io = io
         self._runtime = runtime
         self._started_s = time.time()
@@ -51,8 +52,8 @@ class NodePages:
         access = self._io.node.router.access
         if access.directory.lagging:
             return False
-        if not access.restricted:
-            return True
+        if not access.restricted:  # in protected mode, other machines must not see them either
+            return self._is_on_loopback or not self._io.clients.is_protected
         if login is None:
             user = None if access.needs_login else access.user(DEFAULT)
         else:

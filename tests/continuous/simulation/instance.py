@@ -155,6 +155,7 @@ class Instance:
         self.halted = self.has_closed = True
         self.uploader.join()
         self.schedule.stop()
+        self.schedule.upkeep.close()
         self.kill()
 
     # The program.

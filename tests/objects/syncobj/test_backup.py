@@ -63,3 +63,10 @@ def test_a_cluster_is_restored_from_a_backup_made_at_its_client_port(make, tmp_p
     name = peers[0].replace(":", "-")
     run("backup", "restore", backup, "--data-dir", tmp_path / "journal0.raftkv", "--name", name, "--peer", peers[0])
     assert [start(number).add(sync=True, timeout=SECONDS) for number in range(3)] == [41, 42, 43]
+
+
+def test_the_client_port_can_require_a_password(make):
+    client, peer = addresses(2)
+    make(own=peer, others=[], clientAddress=client, clientPassword="for clients").add(sync=True, timeout=SECONDS)
+    assert "NOAUTH" in CliRunner().invoke(main, ["get", "key", "--server", client]).output
+    run("status", "--server", client, "--password", "for clients")
