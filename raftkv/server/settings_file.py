@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import difflib
 import re
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from pathlib import Path
@@ -176,6 +177,7 @@ class SettingsFile:
         if isinstance(value, str) and "\0" in value:
             raise InvalidSettings(f"{what} contains a NUL byte, which is not allowed")
         if kind is Kind.PATH or (kind is Kind.PATH_OR_URL and value and "://" not in str(value)):
+            _check_encodable(str(value), what)
             return expand_path(str(value), base=self._path.parent)
         return value
 
@@ -185,6 +187,15 @@ class SettingsFile:
         if inside := [name for name, one in members if name in (settings if isinstance(one, str) else self._kinds)]:
             advice = f"below [{key}] this is read as a member; write settings above the first table"
             self.problems.append(f"{', '.join(inside)} in {self._path}: {advice}")
+
+
+def _check_encodable(path: str, what: str) -> None:
+    try:
+        path.encode(sys.getfilesystemencoding())
+    except UnicodeEncodeError as error:
+        raise InvalidSettings(
+            f"{what} is not a valid path in this {error.encoding} locale; set PYTHONUTF8=1"
+        ) from error
 
 
 def _wanted_type(key: str, kind: Kind) -> tuple[type, str]:

@@ -67,6 +67,13 @@ def test_a_wrong_setting_is_named(config, text, named):
         raftkv.Node(config=config)
 
 
+def test_a_path_that_the_locale_cannot_encode_is_named(config, monkeypatch):
+    config.write_text(FILE.replace('"data"', '"d\u00e4ta"'), encoding="utf-8")
+    monkeypatch.setattr("sys.getfilesystemencoding", lambda: "ascii")
+    with pytest.raises(raftkv.InvalidSettings, match=r"data_dir.*PYTHONUTF8"):
+        raftkv.Node(config=config)
+
+
 def test_every_key_of_a_settings_file_is_known():
     """A new setting needs an argument of `Node`, unless it does not apply."""
     others = {key.partition(".")[0] for key in settings_of(main).keys() - settings_of(node_command).keys()}
