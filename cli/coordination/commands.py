@@ -117,7 +117,7 @@ def lock(
                 raise NegativeResult(f"the lock {name!r} is held by another process")
             _run(held, command, kill_after, "the lock")
         finally:
-            if held.locked():
+            if held.owned():
                 held.release()
 
 

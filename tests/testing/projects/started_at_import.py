@@ -9,7 +9,7 @@ import pytest
 @pytest.fixture
 def lock(cluster):
     yield app.lock
-    if app.lock.locked():
+    if app.lock.owned():
         app.lock.release()
 
 
