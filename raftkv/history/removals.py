@@ -20,12 +20,12 @@ from raftkv.kv.commands import (
     hash_combined,
     hashes,
     lists,
-    lock_scripts,
     sets,
     sorted_sets,
     streams,
     strings,
 )
+from raftkv.kv.commands.v1 import lock_scripts
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.rdb.stream_format import GroupContent

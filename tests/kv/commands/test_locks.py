@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.kv.commands.lock_scripts import DELETING_EXTEND, DELETING_REACQUIRE, EXTEND, REACQUIRE
+from raftkv.kv.commands.v1.lock_scripts import DELETING_EXTEND, DELETING_REACQUIRE, EXTEND, REACQUIRE
 from raftkv.kv.replies import OK
 from tests.kv.driver import Driver
 

@@ -4,8 +4,7 @@ That version has no Lua interpreter. Each function repeats one script step by st
 one logged command, so it is atomic, as in Redis. There are two differences: a script that fails has no effect at all,
 and counters above 2^53 are returned exactly, where Lua would round them.
 
-These commands are only replayed. Every command that a script calls
-is charged to the budget of the one logged command (`kv.cost_limits`).
+Every command that a script calls is charged to the budget of the one logged command (`kv.cost_limits`).
 """
 
 from __future__ import annotations
