@@ -1,14 +1,15 @@
 """Rolling upgrades in the simulator: operators install the new release node by node, hold the version, and roll back.
 
 The old release is simulated by this code with a lower `supported_version`. Operators follow the upgrade guide: they roll
-back only a member that holds the version, and only while the cluster is not past it.
+back only a member that holds the version, and only while the cluster is not past it. A cluster below the oldest live
+version is stopped for its upgrade, so the new release starts from an old log, and its migrations meet the faults.
 """
 
 from __future__ import annotations
 
 import random
 
-from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.versions import MACHINE_VERSION, OLDEST_LIVE_VERSION
 from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Violation
@@ -23,7 +24,10 @@ RAISE_MS = 10_000
 def upgrade(context: FaultContext, rng: random.Random) -> None:
     """Restart one node with the new release, or without its version limit."""
     pending = [node for node in context.nodes if node.max_version < MACHINE_VERSION]
-    if pending:
+    if any(node.supported_version < OLDEST_LIVE_VERSION for node in pending):
+        context.fired(pending[0], "upgrade", "with all other nodes")
+        _upgrade_all(context, rng.choice((OLDEST_LIVE_VERSION, MACHINE_VERSION)))
+    elif pending:
         node = rng.choice(pending)
         holds = node.supported_version < MACHINE_VERSION and rng.random() < HOLDING
         context.fired(node, "upgrade", *(["holding the version"] if holds else []))
@@ -75,6 +79,11 @@ def finish_upgrade(context: FaultContext) -> None:
                 f"every member is upgraded, and after {RAISE_MS} ms the version is still {checker.version}",
             )
         schedule.run_until(schedule.now_us + 50_000)
+
+
+def _upgrade_all(context: FaultContext, max_version: int) -> None:
+    for node in context.machines:
+        _install(node, MACHINE_VERSION, max_version)
 
 
 def _install(node: SimNode, supported_version: int, max_version: int) -> None:

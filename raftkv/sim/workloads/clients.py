@@ -663,10 +663,8 @@ class Workload:
             self._unknown(request)
             return
         aborted = request.arguments == [b"EXEC"] and failure.code == "EXECABORT"
-        # Even a new cluster stays at version 1 while a member is missing.
         is_new = client.database != 0 or self.load.shared or request.arguments[0] in _NEWER_COMMANDS
         too_new = is_new and "needs machine version" in failure.message
-        too_new |= long_names.is_refused(request.arguments, failure)
         if failure.code not in _DEFINITE and not (aborted or too_new or lacked_space(failure)):
             raise Violation(
                 "known errors", f"{node.name} answers {client.name}'s {request.arguments[:3]} with {failure}"

@@ -8,7 +8,6 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from raftkv.kv.replies import Failure
 from raftkv.kv.types.long_members import HEAD_BYTES
 
 _HEAD: Final = b"." * HEAD_BYTES
@@ -31,8 +30,3 @@ def draw(rng: random.Random, tag: bytes) -> tuple[str, list[bytes]]:
         ],
         [1, 1, 1, 4, 2, 4, 1],
     )[0]
-
-
-def is_refused(arguments: list[bytes], failure: Failure) -> bool:
-    """Return whether `failure` is the refusal of a long name before the cluster has reached version 5."""
-    return max(map(len, arguments)) > HEAD_BYTES and "until the cluster is at machine version 5" in failure.message
