@@ -23,6 +23,7 @@ from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Tuning, user_fields
 from raftkv.text.files import read_bytes
+from raftkv.text.passwords import read_passphrase
 from raftkv.text.terminal import CONTROLS
 from raftkv_cli.commands.init_files import SHARED_FILES, further_files, holds, outdated_files, settings_left_out
 from raftkv_cli.commands.init_plan import (
@@ -34,7 +35,6 @@ from raftkv_cli.commands.init_plan import (
     plan_nodes,
     read_written,
 )
-from raftkv_cli.commands.node import read_passphrase
 from raftkv_cli.commands.tls import days_option, directory_argument, listed, quoted
 from raftkv_cli.config.options import AddressType, NameType, warn_of_ignored
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, UserPath
@@ -92,8 +92,9 @@ def _backup_settings(
 
 def _passphrase_file(key_file: Path | None) -> dict[str, bytes]:
     """Return each node's copy of `key_file` by its name; nothing without one."""
-    if (passphrase := read_passphrase(key_file, what="--backup-key-file")) is None:
+    if key_file is None:
         return {}
+    passphrase = read_passphrase(key_file, what="--backup-key-file")
     check_passphrase(passphrase, what="--backup-key-file")
     return {_KEY_FILE: passphrase + b"\n"}
 

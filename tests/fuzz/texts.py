@@ -13,7 +13,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
 from raftkv.server.settings import Address, NodeSettings, parse_cluster
 from raftkv.storage.identity import cluster_id
-from raftkv_cli.commands.node import MAX_SECRET_BYTES, read_secret
+from raftkv.text.passwords import MAX_SECRET_BYTES, read_secret
 from raftkv_cli.devcluster.registry import read_state
 from raftkv_cli.shell.quoting import BadQuotes, key_of, line_of, quoted, words_of
 from tests.fuzz.checks import bounded, expect
@@ -42,9 +42,9 @@ def run(data: bytes) -> None:
                 bounded(data, lambda: cluster(text), steps=steps, peak_bytes=20_000 + 200 * len(text))
             case b"\2":
                 _FILE.write_bytes(rest)
-                secret = read_secret(_FILE)
+                secret = read_secret(_FILE, what="secret")
                 expect(
-                    secret is not None and len(secret) <= MAX_SECRET_BYTES and secret == secret.strip(),
+                    len(secret) <= MAX_SECRET_BYTES and secret == secret.strip(),
                     "it is no secret",
                 )
             case b"\3":
