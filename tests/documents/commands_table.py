@@ -131,9 +131,7 @@ def render() -> str:
         lines += [f"## {title}", "", *table(("command", "kind", "description", "differences from Redis"), rows)]
         if missing := [name for name in OF_REDIS.get(group, "").split() if name not in SPECS]:
             lines += [f"Not supported: {_listed(missing)}.", ""]
-    lines += ["## Unsupported groups", ""]
-    lines += [f"- {group}: {_listed(names.split())}" for group, names in OF_REDIS.items() if group not in _GROUPS]
-    return "\n".join([*lines, "", _SUITE, *table(("unit", "failures"), _FAILURES.items())])
+    return "\n".join([*lines, _SUITE, *table(("unit", "failures"), _FAILURES.items())])
 
 
 def _row(spec: Spec) -> tuple[str, ...]:

@@ -11,8 +11,6 @@ ROOT = Path(__file__).resolve().parents[2]
 TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
 FROZEN = (ROOT / "tests/compat/old", ROOT / "raftkv/kv/versions/v1_rules.py")
 """Code that describes release 0.1.0, and may name the pages that it had."""
-MOVED = {ROOT / "docs" / name for name in ("commands.md", "operations.md", "programs.md")}
-"""Pages that only redirect the readers of a released message."""
 
 
 def files(*suffixes):
@@ -92,4 +90,4 @@ def test_the_index_lists_every_page():
     """No page of the manual is unreachable from its index."""
     indexes = [ROOT / "docs" / name for name in ("README.md", "internals/README.md", "reference/python-api.md")]
     listed = {(index.parent / target.partition("#")[0]).resolve() for index in indexes for target in links(index)}
-    assert set((ROOT / "docs").rglob("*.md")) - listed == {indexes[0], *MOVED}
+    assert set((ROOT / "docs").rglob("*.md")) - listed == {indexes[0]}

@@ -3,18 +3,18 @@
 import re
 
 import raftkv
+from tests.compat.release import COMMITS
 from tests.documents.markdown import prose
 from tests.documents.pages import ROOT
 
 EXEMPT = {
-    "docs/reference/public-api.md",  # says from which release on the promise has held
     "docs/performance.md",  # labels each figure with the release that was measured
 }
 
 
 def older_releases_in(text):
     """Return the numbers of raftkv's earlier releases that stand in a text."""
-    older = set(re.findall(r"(?m)^## (\d+\.\d+\.\d+)", prose(ROOT / "CHANGELOG.md"))) - {raftkv.__version__}
+    older = COMMITS.keys() - {raftkv.__version__}
     return [number for number in re.findall(r"\d+(?:\.\d+)+", text) if number in older]
 
 
