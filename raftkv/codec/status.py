@@ -99,10 +99,10 @@ class HistoryReport(Struct, frozen=True):
         since_ms: The earliest moment in Unix milliseconds, or None if there is none. `since_position` is its log index.
         reach_ms: The age of that moment.
         size_bytes: The space that the history takes beyond the live state.
-        limited_by: "bytes" or "disk", if that last made the node delete a part early. Release 0.4.0 also has "quota".
+        limited_by: "bytes" or "disk", if that last made the node delete a part early.
         purging: Whether a purge is in progress.
         purged_index: The entry up to which the last purge since the node's start is known to have removed deleted data,
-            or 0. A node of release 0.4.0 or older does not check that, and reports None.
+            or 0.
         purge_problem: Why the last purge may have left deleted data.
     """
 
@@ -130,7 +130,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         last_backup_ms: The Unix time of the newest backup that it knows of; 0 until it has led.
         backup_log: The state of the continuous backup, or None without `backup_log_ms`.
         settings: Its numeric limits and thresholds, by name.
-        cluster_id: The id of its cluster and epoch. Empty before release 0.4.0.
+        cluster_id: The id of its cluster and epoch.
         founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
         start_problems: What would keep it from starting again, or from rejoining its peers.
         outgrown: If its settings could found a second cluster beside the other members, the reason and the remedy.
@@ -292,11 +292,10 @@ class ClusterStatus(Struct, frozen=True):
         configuration: The log index of the current configuration.
         changing: Whether a membership change is in progress.
         machine_version: The cluster's machine version, or None if the node has no leader or is repairing its log.
-            Release 0.1.0 omits the field and always runs version 1.
         restored: The nodes whose data directory may be an old copy, each with what it is waiting for.
         waiting: Why no leader can be elected, and what to do; empty if there is a leader, or no cause is known.
         remedy: The end of `waiting` that says what to do, if it takes more than starting the missing members.
-        report: See `NodeReport`. None from release 0.1.0, and from a node that is repairing its log.
+        report: See `NodeReport`. None from a node that is repairing its log.
         shards: None unless sharding is enabled. All other fields then describe only the node's own group.
     """
 

@@ -5,8 +5,7 @@ therefore never counts, and a complete cluster sends and stores nothing. Each no
 that clock. The leader sends its record to the others, and one that knows better replies with its own. Records merge by
 taking the maximum, so a late or repeated one does no harm.
 
-The record is not in the log, because releases before 0.10.0 could not apply it. They take no part, and drop the stored
-record when they start. Losing a record only restarts the count. This module is pure.
+The record is not in the log. Losing a record only restarts the count. This module is pure.
 """
 
 from __future__ import annotations

@@ -114,7 +114,7 @@ class Heartbeat(MessageBase, frozen=True, array_like=True, gc=False, tag=8):
 
     `round` numbers the leader's heartbeat rounds in this term. Replies from a quorum prove that it was the leader when
     the round started (thesis, section 6.4). Round 0 only announces the commit index and gets no reply.
-    With a commit index of 0 as well, it announces a pause (`raft.pause`); release 0.1.0 ignores that.
+    With a commit index of 0 as well, it announces a pause (`raft.pause`).
     """
 
     commit: Index

@@ -60,29 +60,22 @@ def readiness(node):
 
 
 @pytest.mark.parametrize(
-    ("real_keys", "real_settings", "empty_settings"),
-    [
-        (1, {}, {"compact_entries": 1}),
-        pytest.param(40, {}, {}, marks=pytest.mark.long),
-        pytest.param(1, {"max_machine_version": 2}, {}, marks=pytest.mark.long),
-        pytest.param(1, {"max_machine_version": 1}, {"max_machine_version": 1}, marks=pytest.mark.long),
-    ],
-    ids=["snapshot", "longer real log", "real data without an id", "neither with an id"],
+    ("real_keys", "empty_settings"), [(1, {"compact_entries": 1}), (40, {})], ids=["snapshot", "longer real log"]
 )
 @pytest.mark.long
-def test_a_rolling_restart_returns_to_the_real_cluster(site, real_keys, real_settings, empty_settings):
+def test_a_rolling_restart_returns_to_the_real_cluster(site, real_keys, empty_settings):
     """The first real node refuses the second cluster and says why. Two real nodes serve the real data."""
-    write_and_close(site, "real", real_keys, **real_settings)
+    write_and_close(site, "real", real_keys)
     second = start_all(site, "empty", **empty_settings)
     for number in range(10):
         second[0].client.set(f"empty:{number}", "1")
     second[0].close()
-    first = member(site, "n1", "real", **real_settings).start(serving=False)
+    first = member(site, "n1", "real").start(serving=False)
     eventually(lambda: "founded separately" in readiness(first) or replica_of(first).leader)
     assert replica_of(first).leader is None, "the real node follows the second cluster"
     assert serves(second[1])
     second[1].close()
-    member(site, "n2", "real", **real_settings).start()
+    member(site, "n2", "real").start()
     assert (first.client.exists(f"real:{real_keys - 1}"), first.client.exists("empty:0")) == (1, 0)
     eventually(lambda: "founded separately" in readiness(second[2]))
 
