@@ -78,7 +78,7 @@ client_python() { # only pysyncobj, which is pure Python, may come as source: us
     rm -rf build/python3.15
     micromamba create --yes --quiet --prefix "$PWD/build/python3.15" --channel conda-forge 'python=3.15' pip
     mkdir build/python3.15/source # a build in the checkout would keep modules that have since been removed
-    cp -r raftkv cli benchmarks setup.cfg pyproject.toml README.md LICENSE build/python3.15/source
+    cp -r raftkv cli benchmarks setup.cfg setup.py pyproject.toml README.md LICENSE build/python3.15/source
     build/python3.15/bin/python -m pip install --quiet --root-user-action ignore ${CONSTRAINTS:+-c "$CONSTRAINTS"} \
         --only-binary :all: --no-binary pysyncobj './build/python3.15/source[fs,tls]'
 }

@@ -78,7 +78,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
     "raftkv/objects/syncobj/launcher.py": "it finds and reads the script that it runs",
     "raftkv/objects/syncobj/hidden_modules.py": "it takes the paths of modules apart",
-    "raftkv/objects/syncobj/on_pythonpath/sitecustomize.py": "it compares the entries of sys.path",
+    "raftkv/objects/syncobj/pending_import.py": "it looks for the files of PySyncObj",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/http.py": "it reads the files of the live page from the package",

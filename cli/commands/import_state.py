@@ -69,7 +69,10 @@ def pysyncobj(factory: str, journal: Path | None, dump: Path | None, timeout: fl
     if journal is None and dump is None:
         raise InvalidSettings("nothing to import: give --journal FILE, --dump FILE, or both")
     from raftkv.objects.syncobj import SyncObj, SyncObjException
+    from raftkv.objects.syncobj.pending_import import import_command
 
+    import_command.set()
+    click.get_current_context().call_on_close(import_command.clear)
     made = _factory(factory)()
     if not isinstance(made, SyncObj):
         raise InvalidSettings(

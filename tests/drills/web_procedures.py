@@ -100,7 +100,7 @@ def move_in(site):
     first.wait_for(names=site.names)
     for machine in site.machines:
         machine.stop()
-        machine.launcher = [*LAUNCHER, "--children"] if machine.number == RELOADS else LAUNCHER
+        machine.launcher = LAUNCHER
     first.start()
     assert first.process.wait(DEADLINE_SECONDS)
     assert PASSWORD_FILE in first.process.output()

@@ -198,6 +198,14 @@ class JournalFollower:
         never = Unavailable(f"{late}; it did not happen")
         self._run_callback(record, never if queued else Uncertain(f"{late}; it may have happened or may still happen"))
 
+    def refuse_queued(self, error: RaftkvError) -> None:
+        """Fail the records that have not been sent with `error`."""
+        with self._changed:
+            records = [self._records.pop(name, None) for name in self._queue]
+            self._queue.clear()
+        for record in records:
+            self._run_callback(record, error)
+
     def _complete(self, name: str, outcome: object) -> None:
         with self._changed:
             record = self._records.pop(name, None)

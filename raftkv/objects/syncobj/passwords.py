@@ -29,19 +29,19 @@ WRONG_PASSWORD: Final = (
 
 
 def password_of(own: str | bytes | None) -> str | bytes | None:
-    """Return the program's `own` password, or else the environment's. An empty variable counts as unset.
+    """Return the program's `own` password, or else the environment's. An empty one gives way, as does an empty variable.
 
     Raises:
         InvalidSettings: Both variables are set, or the file does not hold one password.
     """
-    if own is not None:
+    if own:
         return own
     password, file = os.environ.get(PASSWORD), os.environ.get(PASSWORD_FILE)
     if password and file:
         raise InvalidSettings(f"both {PASSWORD} and {PASSWORD_FILE} are set; unset one of them")
     if file:
         return read_password(Path(file), what=PASSWORD_FILE)
-    return password.encode(errors="surrogateescape") if password else None
+    return password.encode(errors="surrogateescape") if password else own
 
 
 def _previous_passwords() -> list[bytes | None]:

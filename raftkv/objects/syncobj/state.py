@@ -104,7 +104,10 @@ class ObjectState:
     @property
     def is_initial(self) -> bool:
         """Whether the state equals the initial one. An empty journal is no test: lock managers log calls while idle."""
-        return self._pickled(self._attributes.without_local(self._members())) == self._initial
+        try:
+            return self._pickled(self._attributes.without_local(self._members())) == self._initial
+        except SyncObjException:  # the initial one could be pickled
+            return False
 
     def method_for(self, function: FunctionKey) -> str:
         """Return the name of the method that implements `function` in the active code version.

@@ -226,6 +226,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         """Return whether the object has applied every call that was acknowledged before it started.
 
         A member that has returned with a new data directory, or without one, must also have its vote back.
+        Beside PySyncObj's own journal or dump, the cluster must have imported a state.
         It is false again once the object has stopped by itself, for example because its node was removed.
         """
         self.__node_local("isReady")
@@ -294,8 +295,9 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         engine = self.__engine
         if engine.in_tick:
             raise SyncObjException("takeOver cannot be called from a callback; call it outside the ticks")
+        engine.begin()
         with engine.ticked():
-            while not self.isReady():
+            while not engine.is_current or engine.has_failed:
                 engine.follower.check()
                 if time.monotonic() > end_s:
                     raise SyncObjException("Timeout") from Unavailable(

@@ -1,5 +1,6 @@
 """`python -m raftkv.objects.syncobj` runs unedited programs."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -121,47 +122,28 @@ def test_a_launched_admin_client_has_the_password_of_the_environment(make, monke
 
 
 @pytest.mark.parametrize(
-    ("options", "engine"), [([], "pysyncobj"), (["--children"], "raftkv")], ids=["without", "with"]
+    ("options", "engine"), [([], "raftkv"), (["--no-children"], "pysyncobj")], ids=["default", "no-children"]
 )
 @pytest.mark.parametrize(
     "program",
     [["parent.py", "spawn"], ["-m", "run", "run.py", "-c", WHICH], ["copies.py", "copies.py", "-c", WHICH]],
     ids=["spawn", "run", "copied-environment"],
 )
-def test_a_new_interpreter_gets_raftkv_only_with_the_option_and_prints_no_warning(tmp_path, options, engine, program):
+def test_a_new_interpreter_gets_raftkv_by_default_and_prints_no_warning(tmp_path, options, engine, program):
     """A warning would mix with the output of a child such as `syncobj_admin`, which its parent may parse."""
     save(tmp_path, {"parent.py": PARENT, "run.py": RUN, "copies.py": RUN_WITH_COPY})
     done = launch(*options, *program, cwd=tmp_path)
     assert (done.stdout.partition(".")[0], done.stderr) == (engine, "")
 
 
-@pytest.mark.parametrize(
-    ("command", "warnings"),
-    [
-        ("uvicorn app:app --reload", 1),
-        ("-m uvicorn app:app --workers=4", 1),
-        ("manage.py runserver", 1),
-        ("uvicorn app:app --workers 1", 0),
-        ("manage.py runserver --noreload", 0),
-        ("manage.py --reload", 0),
-        ("--children uvicorn app:app --reload", 0),
-    ],
-)
-def test_the_launcher_warns_of_arguments_that_start_new_interpreters(tmp_path, command, warnings):
-    save(tmp_path, dict.fromkeys(["uvicorn", "uvicorn.py", "manage.py", "django.py"], "print('ran')"))
-    done = launch(*command.split(), cwd=tmp_path)
-    assert done.stdout == "ran\n"
-    assert len(done.stderr.splitlines()) == done.stderr.count("--children") == warnings
-
-
 @pytest.mark.parametrize("start", ["os.system('env')", "subprocess.run('env', env=dict(os.environ))"])
-def test_without_the_option_other_children_have_their_usual_environment(tmp_path, monkeypatch, start):
+def test_other_children_get_only_one_more_variable(tmp_path, monkeypatch, start):
     """A shell script may rely on `${PYTHONPATH:-lib}`."""
     monkeypatch.delenv("PYTHONPATH", raising=False)
     save(tmp_path, {"show.py": f"import os, subprocess; {start}"})
     usual = run_program([sys.executable, "show.py"], cwd=tmp_path).stdout
     changed = set(launch("show.py", cwd=tmp_path).stdout.splitlines()) ^ set(usual.splitlines())
-    assert not changed
+    assert changed == {"_RAFTKV_CHILDREN=1"}
 
 
 @pytest.mark.sample(2)
@@ -174,26 +156,17 @@ def test_without_the_option_other_children_have_their_usual_environment(tmp_path
     ],
     ids=["replacement", "batteries", "search"],
 )
-def test_the_option_works_whatever_a_child_imports_first(tmp_path, first):
+def test_a_child_gets_raftkv_whatever_it_imports_first(tmp_path, first):
     save(tmp_path, {"run.py": RUN})
     script = f"{first}; {WHICH}"
     assert launch("--children", "run.py", "-c", script, cwd=tmp_path).stdout.startswith("raftkv.")
-
-
-@pytest.mark.parametrize("given", [None, "/app"])
-@pytest.mark.parametrize("parents", [[], ["run.py"], ["copies.py"]], ids=["program", "child", "copied-environment"])
-def test_without_the_option_programs_see_the_users_pythonpath(tmp_path, monkeypatch, given, parents):
-    monkeypatch.setenv("PYTHONPATH", given) if given else monkeypatch.delenv("PYTHONPATH", raising=False)
-    show = "import os; print(os.environ.get('PYTHONPATH'))"
-    save(tmp_path, {"run.py": RUN, "copies.py": RUN_WITH_COPY, "show.py": show})
-    assert launch(*parents, "show.py", cwd=tmp_path).stdout == f"{given}\n"
 
 
 @pytest.mark.parametrize("setter", ["environ.setdefault", "putenv"])
 def test_a_child_gets_the_pythonpath_that_the_program_has_set(tmp_path, monkeypatch, setter):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     save(tmp_path, {"run.py": f"import os; os.{setter}('PYTHONPATH', 'lib'); {RUN}", "lib/which.py": WHICH})
-    assert launch("run.py", "-m", "which", cwd=tmp_path).stdout == "pysyncobj.syncobj\n"
+    assert launch("run.py", "-m", "which", cwd=tmp_path).stdout.startswith("raftkv.")
 
 
 def test_a_child_with_its_own_prefix_gets_raftkv(tmp_path):
@@ -207,7 +180,7 @@ def test_an_unrelated_child_has_its_usual_path_and_sitecustomize_and_nothing_of_
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
     report = "import sys; print(sys.path, sys.modules['sitecustomize'], 'raftkv' in sys.modules)"
     usual = run_program([sys.executable, "-c", report]).stdout
-    done = launch("--children", "run.py", "-c", report, cwd=tmp_path)
+    done = launch("run.py", "-c", report, cwd=tmp_path)
     assert (done.stdout, done.stderr) == ("customized\n" + usual, "")
 
 
@@ -215,14 +188,20 @@ def test_a_child_in_another_environment_keeps_the_original(tmp_path):
     venv.create(tmp_path / "other", symlinks=True)
     save(tmp_path, {"other/pysyncobj.py": "class SyncObj: pass", "other/which.py": WHICH})
     save(tmp_path, {"run.py": RUN.replace("sys.executable", "'other/bin/python'")})
-    done = launch("--children", "run.py", "other/which.py", cwd=tmp_path)
+    done = launch("run.py", "other/which.py", cwd=tmp_path)
     assert (done.stdout, done.stderr) == ("pysyncobj\n", "")
 
 
-def test_the_option_is_refused_if_children_would_ignore_it():
-    done = launch("--children", "-m", "this", flags=["-I"])
-    assert done.returncode == 2
-    assert "-I" in done.stderr
+def test_an_isolated_child_gets_raftkv(tmp_path):
+    save(tmp_path, {"run.py": RUN})
+    assert launch("run.py", "-I", "-c", WHICH, flags=["-I"], cwd=tmp_path).stdout.startswith("raftkv.")
+
+
+def test_an_installation_outside_site_packages_warns_of_its_children(tmp_path, monkeypatch):
+    venv.create(tmp_path / "other", symlinks=True)
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(sys.path))
+    done = run_program([tmp_path / "other/bin/python", *LAUNCHER[1:], "-m", "this"])
+    assert "--no-children" in done.stderr
 
 
 # Files that hide standard modules.

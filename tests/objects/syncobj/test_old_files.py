@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import shutil
 import subprocess
 import sys
 import threading
@@ -93,6 +94,41 @@ def test_the_state_comes_from_the_files(make: MakeObject, tmp_path: Path) -> Non
     with pytest.raises(SyncObjException, match="already"):
         objects[1].takeOver(journal, dump)
     assert (journal.read_bytes(), dump.read_bytes()) == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("setting", ["journalFile", "fullDumpFile"])
+def test_beside_the_files_no_node_serves_until_one_has_imported_them(
+    make: MakeObject, tmp_path: Path, setting: str
+) -> None:
+    """The refusal outlasts a restart, although the nodes have directories by then."""
+    journal, dump = tmp_path / "journal", tmp_path / "dump"
+    left_by_pysyncobj(journal, dump)
+    places, ready = addresses(2), threading.Semaphore(0)
+    own = journal if setting == "journalFile" else dump
+    files = {places[0]: own, places[1]: shutil.copy(own, tmp_path / "copy")}
+
+    def start(place: str) -> Any:
+        conf = {setting: str(files[place]), "onReady": ready.release}
+        return make(totals_of(syncobj), own=place, others=places, consumers=[ReplDict()], **conf)
+
+    for is_restart in False, True:
+        objects = [*map(start, places)]
+        for one in objects:
+            with pytest.raises(SyncObjException, match="raftkv import pysyncobj") as refusal:
+                one.add(1, sync=True, timeout=SECONDS)
+            assert isinstance(refusal.value.__cause__, raftkv.InvalidRequest)
+            assert not one.isReady()
+            assert one.raftLastApplied < one.raftCommitIndex
+        if not is_restart:
+            for one in objects:
+                one.destroy_synchronous()
+    assert not ready.acquire(blocking=False)
+    objects[0].takeOver(journal, dump)
+    assert objects[0].isReady()
+    assert objects[0].add(1, sync=True, timeout=SECONDS) == 26
+    assert all(ready.acquire(timeout=SECONDS) for _ in objects)
+    assert objects[1].add(1, sync=True, timeout=SECONDS) == 36
 
 
 @pytest.mark.long

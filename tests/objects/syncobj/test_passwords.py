@@ -3,7 +3,6 @@
 from unittest.mock import Mock
 
 import pytest
-from structlog.testing import capture_logs
 
 import raftkv
 from raftkv.errors import Corrupt, InvalidSettings
@@ -157,11 +156,10 @@ def test_the_variable_and_the_file_give_the_same_password_as_the_program(start, 
     assert add(start(None)) == 5
 
 
-@pytest.mark.parametrize("own", ["own", ""])
-def test_the_programs_own_password_wins(monkeypatch, own):
+def test_the_programs_own_password_wins(monkeypatch):
     monkeypatch.setenv(PASSWORD, "other")
     monkeypatch.setenv(PASSWORD_FILE, "missing")
-    assert password_of(own) == own
+    assert password_of("own") == "own"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -188,10 +186,12 @@ def test_empty_variables_do_not_let_a_node_run_exposed(make, monkeypatch):
         make(bindAddress="0.0.0.0:4321")
 
 
-@pytest.mark.parametrize(("password", "warnings"), [("", 1), (b"", 1), ("secret", 0)])
-def test_an_exposed_node_warns_of_an_empty_password(password, warnings):
+@pytest.mark.parametrize("empty", ["", b""])
+def test_an_exposed_node_refuses_an_empty_password_unless_the_environment_has_one(monkeypatch, empty):
     """The node is never started."""
-    conf = SyncObjConf(password=password, bindAddress="0.0.0.0:4321")
-    with capture_logs() as logged:
-        Member("127.0.0.1:4321", [], conf, secret_of(password), Mock())
-    assert [one["event"] for one in logged].count("password_empty") == warnings
+    conf = SyncObjConf(password=empty, bindAddress="0.0.0.0:4321")
+    with pytest.raises(InvalidSettings, match=PREVIOUS_PASSWORD):
+        Member("127.0.0.1:4321", [], conf, secret_of(password_of(empty)), Mock())
+    monkeypatch.setenv(PASSWORD, "outside")
+    assert password_of(empty) == b"outside"
+    Member("127.0.0.1:4321", [], conf, secret_of(password_of(empty)), Mock())
