@@ -21,7 +21,6 @@ class JobWrites(DeferredWrites):
         super().__init__()
         self._client = client
         self._lock = threading.Lock()
-        self._ended = False
         self._process = os.getpid()
 
     @property
@@ -41,7 +40,7 @@ class JobWrites(DeferredWrites):
                 "the data to the task, or use the client"
             )
         with self._lock:
-            if self._ended:
+            if not self._is_open:
                 raise InvalidRequest(
                     f"the task has already ended, so {command.name} cannot commit with it; wait for background work "
                     "before returning, or have that work use the client and options(immediate=True)"
@@ -57,14 +56,14 @@ class JobWrites(DeferredWrites):
                 "an object cannot commit with the task, because this process was forked from the task's"
             )
         with self._lock:
-            if self._ended:
+            if not self._is_open:
                 raise InvalidRequest("the task has already ended; wait for background work before returning")
             return super()._join(create)
 
     def end(self) -> None:
         """Refuse further commands."""
         with self._lock:
-            self._ended = True
+            self._is_open = False
         if self._participant is not None and not self.inherited:
             self._participant.end()
 

@@ -8,6 +8,7 @@ import pytest
 from raftkv import ReplicatedDict
 from tests.history.commands import run, writes
 from tests.objects.conftest import node_at
+from tests.objects.transactions.conftest import elsewhere
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
@@ -26,7 +27,7 @@ def transfer(node, source, target):
     def work(t):
         source.using(t)["alice"] -= 30
         target.using(t)[7] += 30
-        source["alice"] = 100
+        elsewhere(source.set, "alice", 100)
 
     node.client.transact(work, timeout=DEADLINE_SECONDS)
     return writes(node)[-1]["position"]

@@ -65,7 +65,7 @@ def meets_a_conflict(job: raftkv.Job) -> int:
     view = totals.using(job.writes)
     view["copy"] = view.get("contended", 0)
     if job.attempt == 1:
-        totals["contended"] = 7
+        client.hset(totals.name, "contended", 7)
     return job.attempt
 
 

@@ -1,6 +1,6 @@
 """Which reads of a transaction a write is likely to change.
 
-The answer chooses queues and warnings. It never decides whether a transaction commits.
+The answer chooses queues, and refuses writes that bypass the transaction. It never decides whether a transaction commits.
 """
 
 from __future__ import annotations
@@ -34,12 +34,16 @@ def changed_reads(seen: Mapping[Args, Any], writes: Iterable[Args]) -> set[Args]
         if write[0] in _NAMES and len(write) > 2:
             changed.update(read for read in _reads_of_items(seen, write) if read in seen)
         else:
-            key = write[3:4] if write[0] == b"EVAL" else write[1:2]
-            others.setdefault(key, set()).add(write[0])
+            others.setdefault(key_of(write), set()).add(write[0])
     for read, reply in [*seen.items()] if others else ():  # another thread of a task may be reading
         if others.get(read[1:2], set()) - _harmless_writes(read, reply):
             changed.add(read)
     return changed
+
+
+def key_of(write: Args) -> Args:
+    """Return the key of an object's `write`, as a tuple of at most one."""
+    return write[3:4] if write[0] == b"EVAL" else write[1:2]
 
 
 def _reads_of_items(seen: Mapping[Args, Any], write: Args) -> list[Args]:

@@ -15,6 +15,7 @@ from raftkv.client.operation import run_blocking
 from raftkv.objects.transactions.snapshot import Snapshot
 from raftkv.testing import Cluster
 from tests.objects.conftest import node_at
+from tests.objects.transactions.conftest import elsewhere
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 FILL = {
@@ -56,7 +57,7 @@ def test_only_what_was_read_conflicts(client, kind, inside, outside, conflicts):
         log.using(t).append(run := next(runs))
         if run == 0:
             inside(target.using(t))
-            outside(target)
+            elsewhere(outside, target)
 
     client.transact(work)
     assert log == [int(conflicts)]
@@ -72,7 +73,7 @@ def test_a_transaction_on_one_item_loses_no_update(client, initial, increment):
 
     def work(t):
         increment(items.using(t))
-        items["n"] = 10
+        elsewhere(items.set, "n", 10)
 
     client.transact(work)
     assert items == {"n": 11}
@@ -87,7 +88,8 @@ def test_a_read_never_mixes_two_moments(client, earlier_reads):
         first = one.using(t)["n"]
         for key in range(earlier_reads):
             other.using(t).get(key)
-        one["n"], other["n"] = 0, 1
+        elsewhere(one.set, "n", 0)
+        other["n"] = 1
         totals.append(first + other.using(t)["n"])
 
     client.transact(add_up)
@@ -100,7 +102,7 @@ def test_a_rerun_reads_everything_at_once(client):
 
     def read(t):
         run, first = next(runs), items.using(t).get("a")
-        items.update(a=run, b=run)
+        elsewhere(items.update, a=run, b=run)
         return first, items.using(t)["b"]
 
     assert client.transact(read) == (0, 0)
@@ -124,7 +126,7 @@ def test_a_conflict_inside_a_task_group_reruns_the_function(node, client):
 
         async def work(t):
             await todo.using(t).put(await items.using(t).get("a"))
-            await items.set("a", 1)
+            await elsewhere(asyncio.create_task, items.set("a", 1))
             async with asyncio.TaskGroup() as group:
                 for _ in range(3):
                     group.create_task(items.using(t).modify("n", lambda n: n + 1, 0))
@@ -192,7 +194,7 @@ def test_overlapping_transfers_are_serializable():
 
 
 def overlap_two_transfers(bank):
-    bank.transfer("outer", 0, 1, 5, lambda: bank.acknowledged or bank.transfer("inner", 1, 2, 7))
+    bank.transfer("outer", 0, 1, 5, lambda: bank.acknowledged or elsewhere(bank.transfer, "inner", 1, 2, 7))
     bank.check()
 
 
@@ -206,7 +208,7 @@ def test_replacing_one_item_depends_on_the_other_reads_too():
             view = on_call.using(t)
             if view["alice"] and view["bob"]:
                 view["alice"] = False
-                on_call["bob"] = False
+                elsewhere(on_call.set, "bob", False)
 
         cluster.client.transact(leave, timeout=DEADLINE_SECONDS)
         assert on_call == {"alice": True, "bob": False}, "write skew"

@@ -13,6 +13,7 @@ from raftkv.client.transaction import Attempt
 from raftkv.server.local_reads import TransactionReader
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.objects.conftest import node_at
+from tests.objects.transactions.conftest import elsewhere
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 
@@ -59,7 +60,7 @@ def test_an_item_that_expires_between_reads_is_a_conflict(node, client):
 
     def read(t):
         first = items.using(t).get("a")
-        items.expire("a", 0.001)
+        elsewhere(items.expire, "a", 0.001)
         wait_until("the expiry", lambda: "a" not in items or None)
         return first, len(items.using(t))
 
@@ -75,7 +76,7 @@ def test_local_reads_never_mix_two_moments():
             first = items.using(t)["a"]
             for key in range(earlier_reads):
                 items.using(t).get(key)
-            items.update(a=0, b=1)
+            elsewhere(items.update, a=0, b=1)
             assert first + items.using(t)["b"] == 1, "two moments"
 
         for earlier_reads in (1, 62, 63, 70):  # noqa: B007
@@ -119,7 +120,7 @@ def test_a_transaction_stays_consistent_when_a_shared_node_changes_its_host(shar
     def read(t):
         first = items.using(t)["a"]
         host.close()
-        items.update(a=0, b=1)
+        elsewhere(items.update, a=0, b=1)
         return first, items.using(t)["b"]
 
     assert guest.client.transact(read, timeout=2 * DEADLINE_SECONDS) == (0, 1)

@@ -14,6 +14,7 @@ import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedQueue, aio
 from raftkv.client import item_queues
 from raftkv.client.item_queues import _all_queues
+from tests.objects.transactions.conftest import elsewhere
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.long
@@ -178,7 +179,7 @@ def test_a_chain_of_tasks_that_transactions_start_may_exceed_the_recursion_limit
 def test_reruns_that_only_read_a_shared_item_stay_concurrent(client):
     items = ReplicatedDict(client, "items")
     items.update(dict.fromkeys(range(4), 0), rate=1)
-    together = threading.Barrier(4, lambda: items.set("rate", 2), DEADLINE_SECONDS)
+    together = threading.Barrier(4, lambda: elsewhere(items.set, "rate", 2), DEADLINE_SECONDS)
 
     def quote(t, customer):
         view = items.using(t)
@@ -228,7 +229,7 @@ def test_all_queueing_of_a_run_has_one_deadline(client, monkeypatch):
         runs.append(items.using(t).get_many(range(30)))
         items.using(t).update(dict.fromkeys(range(30), 1))
         if len(runs) == 1:
-            items[0] = 2
+            elsewhere(items.set, 0, 2)
             return None
         return pool.submit(client.transact, read_until_the_timeout, timeout=1).exception()
 
