@@ -12,27 +12,17 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Final, Generic, Self, TypeVar
 
-from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.embedded import EmbeddedNode
-from raftkv.client.replies import as_integer
-from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, ThreadBackend, waiting
+from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, ThreadBackend, limit_until
 from raftkv.coordination.watch import AsyncWatch, Watch
 from raftkv.embedded.listener import Listener, check_callback, reporting
-from raftkv.errors import (
-    ChangesMissed,
-    HistoryCompacted,
-    RaftkvError,
-    Unavailable,
-    Uncertain,
-    Undecodable,
-)
+from raftkv.errors import ChangesMissed, HistoryCompacted, RaftkvError, Unavailable, Undecodable
 from raftkv.events import event_logger
+from raftkv.objects.dict_feed import CatchingUpCursor, FeedCursor
 from raftkv.objects.dict_items import DictValues
 
 Value = TypeVar("Value")
 
-_RENEW_SECONDS: Final = 600.0
-"""How often a watch asks for its feed again. The cluster keeps a feed for an hour."""
 RESTART_SECONDS: Final = 2.0
 """How long a watch waits for its closed node to be started again, before the iteration ends."""
 
@@ -64,45 +54,9 @@ class _NodeClosed(Unavailable):
     """The watch's embedded node is not running. The watch continues once it is."""
 
 
-class _FeedCursor:
-    """A position in the feed of the hash `key`. Its items are the stored (field, value) pairs."""
-
-    def __init__(self, key: bytes) -> None:
-        self._key = key
-        self._position = 0
-        self._renewed_s = 0.0
-
-    async def start(self, backend: Backend) -> list[Any]:
-        self._position = await self._track(backend)
-        return []
-
-    async def renew_if_due(self, backend: Backend) -> None:
-        if monotonic() - self._renewed_s > _RENEW_SECONDS:
-            await self._track(backend)
-
-    async def _track(self, backend: Backend) -> int:
-        try:
-            position: int = await backend.run(self.probe())
-        except Uncertain as error:  # repeating it is harmless
-            raise Unavailable(str(error)) from error
-        self._renewed_s = monotonic()
-        return position
-
-    def probe(self) -> AnyCommand:
-        return Command((b"RAFTKV.HTRACK", self._key), Kind.WRITE, as_integer)
-
-    def resume(self, reply: Any, *, refounded: bool) -> list[Any]:
-        if refounded or reply < self._position:
-            self._position = 0  # no feed has this position, so the gap is reported even if the restart fails
-            raise HistoryCompacted("the cluster has lost the watch's position")
-        return []
-
-    def request(self, wait_s: float) -> AnyCommand:
-        return waiting(wait_s, 3, "RAFTKV.HWATCH", self._key, self._position)
-
-    def advance(self, reply: Any) -> list[Any]:
-        self._position, changes = reply
-        return list(changes)
+def watch_cursor(key: bytes, initial: bool) -> FeedCursor:
+    """Return the cursor for `ReplicatedDict.watch`."""
+    return CatchingUpCursor(key, initial=True) if initial else FeedCursor(key)
 
 
 class _DictWatch(Generic[Value]):
@@ -115,11 +69,16 @@ class _DictWatch(Generic[Value]):
     close: Callable[[], None]
     _dismissed = False
 
-    def __init__(self, backend: Any, key: bytes, json: DictValues[Value], timeout: float | None) -> None:
-        self._json, self._feed = json, _FeedCursor(key)
+    def __init__(self, backend: Any, feed: FeedCursor, json: DictValues[Value], timeout: float | None) -> None:
+        self._json, self._feed = json, feed
         self._held_node = backend.node
         backend = backend.for_own_threads()  # a listener's thread outlasts `dismiss`
         super().__init__(backend, self._feed, timeout)  # type: ignore[call-arg]  # the next base is a watch
+
+    @property
+    def synced(self) -> bool:
+        """With ``initial=True``, false until every item of the latest read of the whole dict has been yielded."""
+        return not self._feed.is_catching_up and not (self._feed.has_reported_all and self._items)
 
     @property
     def paused_by(self) -> EmbeddedNode | None:
@@ -151,15 +110,14 @@ class _DictWatch(Generic[Value]):
             await self._backend.wait(self._closed, RETRY_S)
             return
         self._stopped_s = math.inf
+        if self._feed.is_catching_up and isinstance(self._feed, CatchingUpCursor):
+            self._items.extend(await self._feed.catch_up(self._backend, limit_until(end_s)))
+            return
         await self._feed.renew_if_due(self._backend)
         try:
             await super()._poll(end_s)  # type: ignore[misc]
         except HistoryCompacted:
-            await self._feed.start(self._backend)
-            raise ChangesMissed(
-                "changes of the dict were missed, because the watch fell too far behind or the whole dict was "
-                "replaced; read it again with copy(consistent=True). The watch continues from now"
-            ) from None
+            await self._feed.after_gap(self._backend)
 
     def _take(self) -> Change[Value]:
         field, stored = self._items.popleft()
@@ -170,8 +128,8 @@ class _DictWatch(Generic[Value]):
 class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
     """The iterator that `ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, key: bytes, json: DictValues[Value], reconnect_timeout: float | None) -> None:
-        super().__init__(ThreadBackend(where, "ReplicatedDict"), key, json, reconnect_timeout)
+    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None) -> None:
+        super().__init__(ThreadBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout)
 
     def __next__(self) -> Change[Value]:
         try:
@@ -183,8 +141,8 @@ class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
 class AsyncDictWatch(_DictWatch[Value], AsyncWatch[Change[Value]]):
     """The iterator that `raftkv.aio.ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, key: bytes, json: DictValues[Value], reconnect_timeout: float | None) -> None:
-        super().__init__(AsyncBackend(where, "ReplicatedDict"), key, json, reconnect_timeout)
+    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None) -> None:
+        super().__init__(AsyncBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout)
 
     async def __anext__(self) -> Change[Value]:
         try:
@@ -208,6 +166,10 @@ class Callbacks(Generic[Value]):
         if on_missed is not None:
             check_callback("on_missed", on_missed, awaited=awaited)
         self._name, self._callback, self._on_missed = name, callback, on_missed
+
+    def cursor(self, key: bytes) -> FeedCursor:
+        """Return the cursor for their watch. Without `on_missed`, nobody else would close a gap."""
+        return CatchingUpCursor(key, initial=False) if self._on_missed is None else FeedCursor(key)
 
     def in_thread(self, watch: DictWatch[Value]) -> Listener:
         """Report the changes of `watch` from a new thread. It ends with the node, and another follows a restart."""
