@@ -121,11 +121,19 @@ class ClientServer(ClientConnections):
         server = await asyncio.get_running_loop().create_server(
             protocol, await own_addresses(address.host), address.port, backlog=BACKLOG
         )
+        self._add_listener(server, protocol)
+        bound = server.sockets[0].getsockname()
+        return Address(bound[0], bound[1])
+
+    async def listen_on(self, bound: socket.socket) -> None:
+        """Accept clients at a Unix socket, as at the client port. The caller still closes `bound`."""
+        protocol, loop = partial(ClientConnection, self), asyncio.get_running_loop()
+        self._add_listener(await loop.create_unix_server(protocol, sock=bound.dup(), backlog=BACKLOG), protocol)
+
+    def _add_listener(self, server: asyncio.Server, protocol: Callable[[], asyncio.Protocol]) -> None:
         self._listeners.append(_Listener(server, ports_of(server), protocol))
         if not self._open:
             self.open()
-        bound = server.sockets[0].getsockname()
-        return Address(bound[0], bound[1])
 
     def randomize_ids(self) -> None:
         """Number the connections from a random start, so that another node's client ID names none of them.

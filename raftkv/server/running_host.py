@@ -12,8 +12,10 @@ from raftkv.codec.peer_messages import PeerMessage
 from raftkv.node.assembly import NodeAssembly
 from raftkv.raft.types import NodeId
 from raftkv.replica.origin import stated_origin
+from raftkv.server.joiners import join_refusal
 from raftkv.server.peer_connection import MAX_GROUP_LINKS
 from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.referral import UNDECIDED, referral_for
 from raftkv.server.topology import Topology
 
@@ -22,6 +24,7 @@ class RunningHost:
     """Answers the network from the node's components. Call `attach` before the network listens or dials.
 
     Args:
+        settings: the node's settings.
         runtime: runs the node's handlers, and stops the node if one fails.
         contact: the member through which the node joins a cluster, if it does so at this start.
     """
@@ -29,7 +32,8 @@ class RunningHost:
     _node: NodeAssembly
     _topology: Topology
 
-    def __init__(self, runtime: EventLoopRuntime, contact: Hello | None) -> None:
+    def __init__(self, settings: NodeSettings, runtime: EventLoopRuntime, contact: Hello | None) -> None:
+        self._settings = settings
         self._runtime = runtime
         self._contact = contact
         self._has_started = False
@@ -81,8 +85,11 @@ class RunningHost:
     def on_foreign(self) -> Callable[[Hello], str]:
         return self._topology.dialed_by_other_cluster
 
-    def veto(self, caller: Hello) -> str | None:
-        return self._topology.restore.veto(caller)
+    def veto(self, caller: Hello, has_proof: bool) -> str | None:
+        raft = self._node.replica.raft
+        members, has_data = raft.configuration.members, raft.last_index > 0
+        refusal = join_refusal(self._settings, members, caller, has_proof=has_proof, has_data=has_data)
+        return refusal or self._topology.restore.veto(caller)
 
     def on_superseded(self, reason: str) -> None:
         self._topology.superseded(reason)

@@ -121,11 +121,9 @@ def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
     guide = (ROOT / f"docs/guides/{name}.md").read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
     assert len(blocks) >= 5
-    ports = Ports.free(1)
-    client, peer = f"127.0.0.1:{ports.client[0]}", f"127.0.0.1:{ports.peer[0]}"
+    peer = f"127.0.0.1:{Ports.free(1).peer[0]}"
     program = tmp_path / "guide.py"
-    text = "\n".join(blocks).replace("127.0.0.1:7001", client)
-    program.write_text(text.replace('Node("data"', f'Node("data", client="{client}", peer="{peer}"'), encoding="utf-8")
+    program.write_text("\n".join(blocks).replace('Node("data"', f'Node("data", peer="{peer}"'), encoding="utf-8")
     ended = subprocess.run(
         [sys.executable, str(program)],
         cwd=tmp_path,

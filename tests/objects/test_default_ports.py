@@ -17,9 +17,9 @@ def site(tmp_path, own_logging):
 
 
 def bare(site, **settings):
-    """A node whose default peer and client addresses are those of n1 and n3."""
+    """A node whose default peer and client addresses are those of n1 and n3. Its password keeps the client port."""
     defaults = {"peer": _DefaultAddress(site.peers["n1"]), "client": _DefaultAddress(site.peers["n3"])}
-    return raftkv.Node(site.root / "bare", **defaults | settings)
+    return raftkv.Node(site.root / "bare", password="a password", **defaults | settings)
 
 
 def occupy(address):
@@ -31,8 +31,9 @@ def occupy(address):
 @pytest.mark.parametrize(("taken", "shared"), [("n1", False), ("n3", True)])
 def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
     """Its URL and the description for other processes follow it, and it returns with its data."""
-    with occupy(site.peers[taken]), bare(site, shared=shared) as node, raftkv.connect(node.url) as client:
-        client.set("key", "value")
+    with occupy(site.peers[taken]), bare(site, shared=shared) as node:
+        with raftkv.connect(node.url, password="a password") as client:
+            client.set("key", "value")
         assert shared or node.portable() != bare(site).portable() == bare(site).portable()
     with node:
         assert (site.peers["n3"] in node.url, node.client.get("key")) == (True, b"value")

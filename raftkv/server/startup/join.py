@@ -98,7 +98,9 @@ async def inquire(settings: NodeSettings, contact: Address, *, name: str | None 
     peer, client = str(settings.peer_address), str(settings.client_address)
     own = Hello(PROTOCOL_VERSION, b"", name or settings.name, 0, 0, 0, client, peer, secrets.token_bytes(NONCE_BYTES))
     own = replace(own, machine_version=MACHINE_VERSION)
-    handshake = Handshake(own, settings.secret or b"", "", lambda hello: None, other_secrets=settings.other_secrets())
+    handshake = Handshake(
+        own, settings.secret or b"", "", lambda hello: None, other_secrets=settings.handshake_secrets()
+    )
     return await shake_hands(handshake, settings.tls, contact)
 
 

@@ -4,7 +4,7 @@ import pytest
 
 import raftkv
 
-node = raftkv.Node(None).start()
+node = raftkv.Node(None, client="127.0.0.1:7001").start()
 
 
 @pytest.fixture(autouse=True)
