@@ -89,26 +89,29 @@ def _given_options() -> bool:
 def purge(yes: bool, admin: Admin, as_json: bool) -> None:
     """Delete the history of every node, and the deleted data in it.
 
-    No earlier moment can be rebuilt afterwards. Backups are not affected, and a continuous backup holds every value that
-    was written. The exit code is 1 if a node was not purged.
+    It also drops the changes that are kept for watches, and the past calls of machines. No earlier moment can be rebuilt
+    afterwards. Backups are not affected, and a continuous backup holds every value that was written. The exit code is 1
+    if a node was not purged, or past values are left.
     """
     status = admin.status()
     if not yes:
         click.confirm(f"Delete the history of all nodes of {status.cluster}?", abort=True, err=True)
-    purged, problems = purge_history(admin, status)
+    result = purge_history(admin, status)
     if as_json:
-        print_json({"purged": purged, "failed": problems})
+        print_json(result)
     else:
-        print_line(f"purged the history of {', '.join(purged) or 'no node'}")
-        for name, problem in problems.items():
+        print_line(f"purged the history of {', '.join(result.purged) or 'no node'}")
+        for name, problem in result.failed.items():
             print_line(f"{name} was not purged: {problem}", err=True)
+        for what in result.left:
+            print_line(f"not erased: {what}", err=True)
     if status.report is not None and status.report.backup_log is not None:
         print_line(
             "warning: the continuous backup still holds the deleted data, until retention has deleted all full backups "
             "from before now",
             err=True,
         )
-    sys.exit(1 if problems else 0)
+    sys.exit(1 if result.failed or result.left else 0)
 
 
 @click.command()

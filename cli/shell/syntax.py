@@ -287,6 +287,7 @@ RAFTKV.ONCE id sequence floor command [arg ...]
 RAFTKV.REVISIONS key [key ...]
 RAFTKV.EXEC {_TRANSACTION}
 RAFTKV.IMPORT {_TRANSACTION}
+RAFTKV.COMPACT revision change after
 RAFTKV.EXPECT key fingerprint command [arg ...]
 RAFTKV.HCAS key field value [IFEQ old | IFSHA256 digest] [KEEPTTL | PX milliseconds]
 RAFTKV.HTRACK key

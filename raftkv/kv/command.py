@@ -59,6 +59,8 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     """Whether its failure rolls back the whole transaction around it. Its `Spec` then has the flag `guard`."""
     per_database: ClassVar[bool] = True
     """Whether it is wrapped to run in a database other than 0 (`kv.commands.in_database`)."""
+    spans_slots: ClassVar[bool] = False
+    """Whether it may use any row of a sharded group, like the cleanup (`kv.shards.ownership`)."""
     wraps: ClassVar[type[Command] | None] = None
     """For such a wrapper, the base class of the commands that it holds."""
     grows: ClassVar[bool] = False

@@ -28,6 +28,7 @@ from raftkv.router.frontend.blocked_clients import BlockedClients
 from raftkv.tasks.locks import AttemptLocks
 from raftkv.testing import Cluster
 from tests.kv.coordination import (
+    test_compaction,
     test_hash_feeds,
     test_leases,
     test_locks,
@@ -274,6 +275,25 @@ def a_finished_task_wakes_nobody(patch):
 def a_snapshot_wakes_nobody(patch):
     """Clients stay parked although a snapshot has brought what they wait for."""
     patch.setattr(BlockedClients, "skipped", lambda blocked: None)
+
+
+@plant("compaction-bound", by=simulated(QUIET, "watches"))
+def a_compaction_ignores_its_revision(patch):
+    """A watch that is a moment behind loses its cursor."""
+    compact = history.compact
+    patch.setattr(history, "compact", lambda changes, revision: compact(changes, 1 << 62))
+
+
+@plant("watch-no-gap", by=simulated(QUIET, "watches"))
+def every_watch_passes_a_gap(patch):
+    """A watch that lags behind a purge skips events without an error."""
+    patch.setattr(history, "_missed_nothing", lambda *arguments: True)
+
+
+@plant("compaction-bound", by=Checks((test_compaction.test_past_values_go_and_later_changes_stay,)))
+def a_compaction_skips_the_feeds(patch):
+    """A value that was deleted from a watched dict stays on disk."""
+    patch.setattr(hash_feeds, "compact", lambda changes, up_to, first: None)
 
 
 # Tasks

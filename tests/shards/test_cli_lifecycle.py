@@ -6,11 +6,13 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
+import msgspec
 import pytest
 
 import raftkv
 from raftkv.admin.transfer.snapshot import Snapshot
 from raftkv.objects.machine.journal import Journal
+from raftkv.objects.machine.records import Control
 from raftkv.testing import Cluster
 from raftkv_cli.polling import wait_until
 from tests.ports import free_base
@@ -33,7 +35,7 @@ def test_enable_split_lose_everything_and_resume(make_sharded, tmp_path):
     cluster = make_sharded(enable=False)
     server, keys = cluster.url, fill(cluster)
     with raftkv.connect(server) as client, cluster.connect("n1") as plain:
-        Journal(client, "bank").append({"call": b""}, 30)
+        Journal(client, "bank").append({"call": msgspec.msgpack.encode(Control())}, 30)
         assert "bank" in run(server, "shard", "enable", "--yes", code=1)
         client.delete("bank")
         plain.pipeline([("CLIENT", "SETNAME", "shop"), ("MGET", "a", "b"), ("SENTINEL", "MASTERS")])
@@ -49,6 +51,15 @@ def test_enable_split_lose_everything_and_resume(make_sharded, tmp_path):
     child = document(server, "shard", "list")[1]["name"]
     assert exported(server) == keys
     run(server, "backup", "create", tmp_path / "all")
+    with raftkv.connect(server) as client:
+        cursors = {key: client.execute("RAFTKV.HTRACK", key) for key in ("{a}h", "{b}h", "{c}h")}
+        for key in cursors:
+            client.hset(key, "f", "past")
+            client.delete(key)
+        run(server, "history", "purge", "--yes")
+        for key, cursor in cursors.items():
+            with pytest.raises(raftkv.ReplyError, match="COMPACTED"):
+                client.execute("RAFTKV.HWATCH", key, cursor, 1)
 
     kill(cluster, "n2")
     assert "1 of 2 groups serve" in run(server, "status")

@@ -1,51 +1,103 @@
-"""Deletes the history of every node of a cluster."""
+"""Erases deleted data from a cluster: first what its state keeps of past values, and then every node's history."""
 
 from __future__ import annotations
 
-from typing import Final, cast
+import time
+from typing import Any, Final, cast
 
 import msgspec
+from msgspec import Struct
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.completion import POLL_S
-from raftkv.admin.sharding.groups import find_groups
+from raftkv.admin.sharding.groups import at_group, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
-from raftkv.history.protocol import (
-    COMMAND,
-)
+from raftkv.history.protocol import COMMAND
+from raftkv.kv.databases import DATABASES
+from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.versions.rules import RULES
+from raftkv.objects.machine.purge import purge_machines
 from raftkv.polling import poll
 
 PURGE_TIMEOUT_S: Final = 600.0
+WATCH_GRACE_S: Final = 1.0
+"""How long the watches have to read the changes that are about to be dropped."""
+_COMPACT: Final = "RAFTKV.COMPACT"
 
 
-def purge_history(admin: Admin, status: ClusterStatus) -> tuple[list[str], dict[str, str]]:
-    """Purge the nodes of `status` and of all other groups. Return the purged ones, and why the others failed."""
-    nodes, problems = {node.name: node for node in status.nodes}, {}
-    if groups := find_groups(admin, status):
-        nodes = {f"{group.name}/{node.name}": node for group in groups if group.status for node in group.status.nodes}
-        problems = {group.name: group.problem for group in groups if group.status is None}
-    for name, node in nodes.items():
+class Purge(Struct):
+    """The nodes that were `purged`, why the others `failed`, and which past values are `left` in the state."""
+
+    purged: list[str] = []
+    failed: dict[str, str] = {}
+    left: list[str] = []
+
+
+def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
+    """Purge the cluster of `status`, with all its groups."""
+    groups = find_groups(admin, status)
+    result = Purge(failed={group.name: group.problem for group in groups if group.status is None})
+    result.left += _purge_machines(admin)
+    parts = [(f"{group.name}/", at_group(admin, group), group.status) for group in groups if group.status]
+    for prefix, members, found in parts if groups else [("", admin, status)]:
+        left = [_compact_changes(members, found)]
+        for node in found.nodes:
+            try:
+                if node.client is None:
+                    raise InvalidRequest("it is unreachable")
+                left.append(_purge(admin.at(node.client)))
+                result.purged.append(prefix + node.name)
+            except RaftkvError as error:
+                result.failed[prefix + node.name] = str(error)
+        result.left += (each for each in dict.fromkeys(left) if each and each not in result.left)
+    return result
+
+
+def _purge_machines(admin: Admin) -> list[str]:
+    """Erase the past calls of machines, and describe those that are left."""
+    left = []
+    for database in range(DATABASES):
+        place = f" in database {database}" if database else ""
         try:
-            if node.client is None:
-                raise InvalidRequest("it is unreachable")
-            _purge(admin.at(node.client))
+            with admin.client(db=database) as client:
+                left += [f"the machine {name}{place}: {why}" for name, why in purge_machines(client).items()]
         except RaftkvError as error:
-            problems[name] = str(error)
-    purged = [name for name in nodes if name not in problems]
-    return purged, problems
+            return [*left, f"the past calls of any machines: {error}"]
+    return left
 
 
-def _purge(node: Admin) -> None:
+def _compact_changes(group: Admin, status: ClusterStatus) -> str:
+    """Drop the changes that `group` keeps for watches, and describe a failure. At an older version, its nodes do that."""
+    if not RULES[status.machine_version or MACHINE_VERSION].compacts_changes:
+        return ""
+    try:
+        revision, change, _ = cast("Any", group.ask(_COMPACT, "0", "0", ""))
+        if revision > 1 or change:
+            time.sleep(WATCH_GRACE_S)
+            after: bytes | None = b""
+            while after is not None:
+                *_, after = cast("Any", group.ask(_COMPACT, str(revision), str(change), after))
+    except RaftkvError as error:
+        return f"any past values of the registry and of watched dicts: {error}"
+    return ""
+
+
+def _purge(node: Admin) -> str:
+    """Purge one node, and return which past values its state still keeps."""
     node.ask(COMMAND.decode(), "PURGE")
+    left = ""
 
     def is_done() -> bool:
+        nonlocal left
         report = msgspec.json.decode(cast("bytes", node.ask("RAFTKV.STATUS")), type=ClusterStatus).report
         if report is None or report.history is None or report.history.purging:
             return False
         if report.history.purged_index == 0:
             raise Unavailable(f"{report.history.purge_problem or 'it has restarted meanwhile'}; purge again")
+        left = report.history.purge_problem
         return True
 
     if not poll(is_done, PURGE_TIMEOUT_S, POLL_S):
         raise Uncertain(f"timed out after {PURGE_TIMEOUT_S:g} s waiting for the purge to end")
+    return left

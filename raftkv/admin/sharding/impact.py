@@ -5,10 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Any, Final
-
-import msgspec
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.sharding.groups import NODE_TIMEOUT_S
@@ -16,6 +13,7 @@ from raftkv.admin.sharding.steps import ask_leader
 from raftkv.client import Client
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, RaftkvError
+from raftkv.objects.machine.journal import journals_in
 from raftkv.slots import routing_slot
 from raftkv.text.terminal import printable
 
@@ -30,8 +28,6 @@ _CHANGES: Final = {
 }
 """What changes, by the commands that it affects."""
 _SEVERAL_KEYS: Final = "A command with several keys fails with CROSSSLOT unless they share a {hash tag}"
-_SYNCOBJ: Final = b"syncobj"
-_PAGE_KEYS: Final = 1000
 _LISTED: Final = 8
 
 
@@ -88,15 +84,4 @@ def _listed(counts: Counter[str]) -> str:
 
 def untagged_machines(client: Client[bytes]) -> list[bytes]:
     """Return the names of the `Machine` and `SyncObj` journals whose keys lie in different slots."""
-    streams = {*client.scan_iter(count=_PAGE_KEYS, type="stream")}
-    untagged = (name for name in streams if routing_slot(name) != routing_slot(name + b":checkpoint"))
-    return sorted(name for name in untagged if _is_journal(client, name))
-
-
-def _is_journal(client: Client[bytes], name: bytes) -> bool:
-    """Return whether the last entry of the stream `name` has the format of `raftkv.objects.machine.journal`."""
-    for _, fields in client.xrevrange(name, count=1):
-        if list(fields) == [b"records"]:
-            with suppress(ValueError):  # a SyncObj's records follow a signature
-                return name == _SYNCOBJ or bool(msgspec.msgpack.decode(fields[b"records"], type=dict[str, bytes]))
-    return False
+    return [name for name in journals_in(client) if routing_slot(name) != routing_slot(name + b":checkpoint")]

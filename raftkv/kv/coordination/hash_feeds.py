@@ -11,6 +11,7 @@ as FLUSHALL or COPY, needs no hook: the feed no longer matches, and ends.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Final, NoReturn
 
 from msgspec import Struct
@@ -162,6 +163,26 @@ def end(changes: Changes, key: bytes) -> None:
         _end(changes, name, feed)
 
 
+def compact(changes: Changes, up_to: int, first: bytes) -> bytes | None:
+    """Drop a bounded part of the changes up to the number `up_to`, in the feeds from the name `first` on.
+
+    Returns the name with which to continue, or None at the end.
+    """
+    rows = size = 0
+    for row, value in changes.ordered_rows(HASH_FEEDS + first, prefix_end(HASH_FEEDS)):
+        name, feed = row[len(HASH_FEEDS) :], _FEEDS.decode(value)
+        rows += 1
+        for number, change in takewhile(lambda each: each[0] <= up_to, _after(changes, feed, feed.oldest)):
+            if rows >= MAX_CHANGES_PER_ENTRY or size >= MAX_BYTES:
+                break
+            _drop_oldest(changes, feed, number, change)
+            _FEEDS.put(changes, name, feed)
+            rows, size = rows + 1, size + change.size_bytes
+        if rows >= MAX_CHANGES_PER_ENTRY or size >= MAX_BYTES:
+            return name
+    return None
+
+
 def schedule_again(changes: Changes) -> None:
     """Set the timer of every feed, after all timers were dropped."""
     for name, row in changes.stored.scan(HASH_FEEDS, prefix_end(HASH_FEEDS)):
@@ -222,8 +243,12 @@ def _trim(changes: Changes, feed: Feed) -> None:
     for number, change in _after(changes, feed, feed.oldest):
         if number == feed.newest or (feed.changes <= MAX_CHANGES and feed.size_bytes <= MAX_BYTES):
             return
-        _CHANGES.put(changes, u64(feed.id) + u64(number), None)
-        feed.oldest, feed.changes, feed.size_bytes = number, feed.changes - 1, feed.size_bytes - change.size_bytes
+        _drop_oldest(changes, feed, number, change)
+
+
+def _drop_oldest(changes: Changes, feed: Feed, number: int, change: Change) -> None:
+    _CHANGES.put(changes, u64(feed.id) + u64(number), None)
+    feed.oldest, feed.changes, feed.size_bytes = number, feed.changes - 1, feed.size_bytes - change.size_bytes
 
 
 def _end(changes: Changes, name: bytes, feed: Feed) -> None:

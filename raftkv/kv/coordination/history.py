@@ -2,6 +2,8 @@
 
 Every revision has at least one event, and the events of a revision are kept, dropped and read together. Every replica
 has the same history, so a cursor (the last revision seen) means the same at every node.
+
+A purge drops recent events too. It leaves a `Gap`, which a watch may pass if none of them was in its range.
 """
 
 from __future__ import annotations
@@ -10,8 +12,9 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
+from xxhash import xxh3_64_intdigest
 
-from raftkv.kv.coordination.rows import HISTORY, HISTORY_EXTENT, Table, prefix_end, signal, u64
+from raftkv.kv.coordination.rows import HISTORY, HISTORY_EXTENT, HISTORY_GAP, Table, prefix_end, signal, u64
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 
@@ -34,6 +37,8 @@ _ROW_BYTES: Final = 48
 """What `trim` counts for an event beside its key and value."""
 
 _SIGNAL_DEPTH: Final = 4
+_GAP_BUCKETS: Final = 4_096
+"""So few that a bucket does not reveal an erased key. A machine rule."""
 
 
 class Event(Struct, array_like=True):
@@ -59,6 +64,18 @@ class Extent(Struct, array_like=True):
     page_bytes: int = 0
 
 
+class Gap(Struct, array_like=True):
+    """`compact` has dropped the revisions after `since`, up to `until`.
+
+    `newest` has the last of them for each hash bucket of their keys and of those keys' directories.
+    """
+
+    since: int
+    until: int
+    newest: dict[int, int]
+
+
+_GAP: Final = Table(HISTORY_GAP, Gap)
 _EXTENT: Final = Table(HISTORY_EXTENT, Extent)
 _EVENTS: Final = Table(HISTORY, Event)
 
@@ -101,25 +118,61 @@ def trim(changes: Changes, size_bytes: int) -> None:
     state = extent(changes)
     if not exceeds(state, size_bytes):
         return
-    least_events, least_bytes = state.events - TRIM_EVENTS, state.size_bytes - TRIM_BYTES
-
-    def is_done() -> bool:
-        return not exceeds(state, size_bytes) or state.events <= least_events or state.size_bytes <= least_bytes
-
-    _compact(changes, state, is_done)
+    is_at_bound = _bound(state)
+    _compact(changes, state, lambda: not exceeds(state, size_bytes) or is_at_bound())
     _EXTENT.put(changes, b"", state)
 
 
-def _compact(changes: Changes, state: Extent, is_done: Callable[[], bool]) -> None:
-    """Drop the oldest revisions until `is_done`. The newest one always stays."""
-    for row, value in changes.ordered_rows(HISTORY + u64(state.compacted + 1), HISTORY + u64(state.revision)):
+def compact(changes: Changes, revision: int) -> bool:
+    """Drop the revisions up to `revision`, but only as much as `trim` does. Return whether none of them is left."""
+    state = extent(changes)
+    revision = min(revision, state.revision)
+    if state.events and state.compacted < revision:
+        gap = _gap(changes, state) or Gap(state.compacted, state.compacted, {})
+        for event in _compact(changes, state, _bound(state), revision + 1):
+            gap.newest |= dict.fromkeys(map(_bucket, (event.key, *_directories(event.key))), event.mod_revision)
+        gap.until = state.compacted
+        _GAP.put(changes, b"", gap)
+        _EXTENT.put(changes, b"", state)
+    return max(state.compacted, 1) >= revision or not state.events
+
+
+def _gap(keys: Keyspace, state: Extent) -> Gap | None:
+    """The gap with which the history begins, unless later revisions have been dropped since."""
+    gap = _GAP.get(keys)
+    return gap if gap is not None and gap.until == state.compacted else None
+
+
+def _bucket(name: bytes) -> int:
+    return xxh3_64_intdigest(name) % _GAP_BUCKETS
+
+
+def _missed_nothing(keys: Keyspace, state: Extent, since: int, start: bytes, end: bytes) -> bool:
+    """Whether no dropped event after `since` was in the range."""
+    gap = _gap(keys, state)
+    name = start if end == start + b"\0" else _directory_of(start, end)
+    return gap is not None and since >= max(gap.since, gap.newest.get(_bucket(name), 0))
+
+
+def _bound(state: Extent) -> Callable[[], bool]:
+    """A test whether `state` has since lost as much as one entry may drop."""
+    least_events, least_bytes = state.events - TRIM_EVENTS, state.size_bytes - TRIM_BYTES
+    return lambda: state.events <= least_events or state.size_bytes <= least_bytes
+
+
+def _compact(changes: Changes, state: Extent, is_done: Callable[[], bool], end: int | None = None) -> list[Event]:
+    """Drop and return the oldest revisions until `is_done`, below `end`. By default the newest one stays."""
+    dropped = []
+    for row, value in changes.ordered_rows(HISTORY + u64(state.compacted + 1), HISTORY + u64(end or state.revision)):
         event = _EVENTS.decode(value)
         if event.mod_revision > state.compacted and is_done():
-            return
+            break
         changes.put_ordered(row, None)
         state.compacted = event.mod_revision
         state.events -= 1
         state.size_bytes -= _size(event)
+        dropped.append(event)
+    return dropped
 
 
 def read(keys: Keyspace, since: int, start: bytes, end: bytes) -> tuple[int, list[Event], bool]:
@@ -129,11 +182,12 @@ def read(keys: Keyspace, since: int, start: bytes, end: bytes) -> tuple[int, lis
         The next cursor, the events, and whether the history has more.
     """
     state = extent(keys)
-    if since < state.compacted:
+    if since < state.compacted and not _missed_nothing(keys, state, since, start, end):
         fail(
             f"revision {since} is too old to watch from: the oldest is {state.compacted}; read the keys again",
             "COMPACTED",
         )
+    since = max(since, state.compacted)
     if since >= state.revision:
         return since, [], False
     found: list[Event] = []
@@ -149,9 +203,13 @@ def read(keys: Keyspace, since: int, start: bytes, end: bytes) -> tuple[int, lis
 
 
 def signal_for(start: bytes, end: bytes) -> bytes:
-    """The signal that every event in the range raises: that of the deepest directory that holds the whole range."""
-    holding = [each for each in _directories(start) if not each or (end and end <= prefix_end(each))]
-    return signal(b"registry", holding[-1])
+    """The signal that every event in the range raises."""
+    return signal(b"registry", _directory_of(start, end))
+
+
+def _directory_of(start: bytes, end: bytes) -> bytes:
+    """The deepest directory that holds the whole range."""
+    return [each for each in _directories(start) if not each or (end and end <= prefix_end(each))][-1]
 
 
 def _directories(key: bytes) -> list[bytes]:

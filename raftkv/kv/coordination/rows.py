@@ -11,6 +11,7 @@ msgpack arrays.
     ok key                        ->  registry.Metadata
     ov key                        ->  the value
     oH                            ->  history.Extent
+    oG                            ->  history.Gap
     oh revision, position         ->  history.Event
     ol name                       ->  locks.Lock
     oq length, name, ticket       ->  locks.Request
@@ -53,6 +54,7 @@ ATTACHMENTS: Final = ORDERED + b"a"
 REGISTRY_KEYS: Final = ORDERED + b"k"
 REGISTRY_VALUES: Final = ORDERED + b"v"
 HISTORY_EXTENT: Final = ORDERED + b"H"
+HISTORY_GAP: Final = ORDERED + b"G"
 HISTORY: Final = ORDERED + b"h"
 LOCKS: Final = ORDERED + b"l"
 LOCK_REQUESTS: Final = ORDERED + b"q"
@@ -80,7 +82,7 @@ HOME_TABLES_OF_VERSION_8: Final = (
     TASK_PROFILES, TASK_PROFILE_NAMES, TASK_QUEUE_PROFILES, TASK_SLOTS,
 )  # fmt: skip
 """Frozen, because the tables that a split drops enter the digest."""
-HOME_TABLES: Final = (*HOME_TABLES_OF_VERSION_8, TASK_PROFILE_DATABASES, TASK_DATABASES)
+HOME_TABLES: Final = (*HOME_TABLES_OF_VERSION_8, TASK_PROFILE_DATABASES, TASK_DATABASES, HISTORY_GAP)
 """The rows that only the home group of a sharded cluster has: all but those that feeds use."""
 
 _Record = TypeVar("_Record")

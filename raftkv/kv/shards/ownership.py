@@ -183,6 +183,8 @@ class ShardedChanges(Changes):
 
     def run(self, apply: Callable[[Read | Write, Changes], Reply], command: Read | Write) -> Reply:
         """Return `apply(command, self)` for an outermost command, or undo all of it and return the refusal."""
+        if command.spans_slots:
+            return apply(command, self)
         guard = self._guard = self._entry_guard
         guard.slot, guard.last_row = None, b""
         try:

@@ -23,6 +23,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     type_check.py        compares a state with its restored copy, type by type
     state_diff.py        strict comparison of states
     journal.py           the ordered records and their snapshot, stored as a stream and a list
+    purge.py             erases past calls from journals and snapshots
     journal_follower.py  keeps a state up to date with a journal; also used by `syncobj`
 """
 

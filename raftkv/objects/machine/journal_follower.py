@@ -23,7 +23,7 @@ from typing import Final, Protocol
 
 from raftkv.errors import Busy, InvalidRequest, InvariantBroken, RaftkvError, Refused, Unavailable, Uncertain
 from raftkv.events import event_logger
-from raftkv.objects.machine.journal import START, EntryId, Journal
+from raftkv.objects.machine.journal import PURGE_REQUEST, START, EntryId, Journal
 
 Done = Callable[[object], None]
 """Callback that receives a record's outcome or an error from `raftkv.errors`."""
@@ -89,6 +89,7 @@ class JournalFollower:
             report the error to the record's callback.
         before_saving: Called with each snapshot before its upload, and may wait for records. If it raises one of
             `raftkv.errors`, the snapshot is discarded.
+        on_purge: Called when a purge asks for a snapshot, which is then taken. Without it, the request is ignored.
     """
 
     def __init__(
@@ -98,6 +99,7 @@ class JournalFollower:
         *,
         patient: bool = False,
         before_saving: Callable[[bytes], None] | None = None,
+        on_purge: Callable[[], None] | None = None,
     ) -> None:
         self.lock = threading.RLock()
         self.entry_id: EntryId = START
@@ -105,6 +107,8 @@ class JournalFollower:
         self.patient = patient
         self.max_queued = MAX_QUEUED
         self._before_saving = before_saving
+        self._on_purge = on_purge
+        self._is_open = self._purge_waits = False
         self._journal = journal
         self._state = state
         self._process_tag = secrets.token_hex(8)
@@ -294,9 +298,9 @@ class JournalFollower:
                 raise Unavailable(f"the journal {self._journal.name} was not read to its end within {timeout_s:g} s")
             self._check()
             self.follow(0.0)
-        if (
-            self._journal_bytes > 2 * self._snapshot_threshold_bytes
-        ):  # the process that should have saved a snapshot died first
+        self._is_open = True
+        # The process that should have saved a snapshot died first, or none ran during a purge.
+        if self._journal_bytes > 2 * self._snapshot_threshold_bytes or self._purge_waits:
             self.take_snapshot()
             if self._before_saving is None:  # otherwise it needs the threads of `run`
                 self.save()
@@ -348,7 +352,10 @@ class JournalFollower:
             before = self._journal_bytes
             self._journal_bytes += sum(len(record) + _RECORD_BYTES for record in records.values())
             limit = self._snapshot_threshold_bytes
-            if outcomes and before // limit != self._journal_bytes // limit:
+            if PURGE_REQUEST in records and self._on_purge is not None:
+                self._on_purge()
+                self._purge_waits = True
+            if (self._purge_waits and self._is_open) or (outcomes and before // limit != self._journal_bytes // limit):
                 self.take_snapshot()
         return outcomes
 
@@ -362,6 +369,7 @@ class JournalFollower:
         with self.lock:
             if self._failure is not None:
                 return
+            self._purge_waits = False
             try:
                 state = self._state.snapshot()
             except Exception as error:  # nothing is lost: the journal still has the records

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv.client import Client
 from raftkv.client.source import Resolver
 from raftkv.errors import Corrupt, RaftkvError
 from raftkv.objects.machine.journal import mark_as_upkeep
@@ -32,6 +33,11 @@ _versions: Final = msgspec.json.Decoder(Versions)
 
 _registered: Final[dict[tuple[str, str], list[Registration]]] = {}
 """The registrations of this process by key and field, oldest first."""
+
+
+def has_processes(client: Client[bytes], name: str) -> bool:
+    """Return whether a process is registered as following the machine `name`."""
+    return any(b"/" in field for field in client.hkeys(f"{name}:programs"))
 
 
 class Registration:

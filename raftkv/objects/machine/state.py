@@ -143,6 +143,7 @@ class MachineState:
         """Completes `_saved`, if that needs types."""
         self._history: CallHistory | None = None
         """Leads to `_saved`, if that needs types and has not outgrown its history."""
+        self._forgets_calls = False
         self._replay: list[tuple[Call, int]] = []
         """The commands applied after `_saved`, with their log times."""
         self._replay_bytes = 0
@@ -510,6 +511,10 @@ class MachineState:
 
     # Saving and rollback.
 
+    def forget_calls(self) -> None:
+        """Leave all calls so far out of later snapshots, which ends the call history."""
+        self._forgets_calls = True
+
     def _restored(self, state: bytes) -> MachineBase:
         return restored(self._kind, state)
 
@@ -522,8 +527,8 @@ class MachineState:
         if self._outside_fields is not None:
             raise ValueError(f"a command ran although {_not_a_field(self._outside_fields)}")
         state, corrector, copy, conversion = serialise(self.machine)
-        if corrector is None:
-            self._history = None
+        if corrector is None or self._forgets_calls:
+            self._history, self._forgets_calls = None, False
         else:
             earlier = begin_history(self._kind, self._saved) if self._corrector is None else self._history
             self._history = call_history.extended(earlier, self._replay)

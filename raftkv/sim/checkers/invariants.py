@@ -186,7 +186,8 @@ class ClusterChecker:
             self.clocks.committed(index, term, batch)
             if decode_batch(batch).registry_bytes is not None:
                 self._trace.counts["registry_trimmed"] += 1
-                self.model.coordination.trimmed_at = self.model.coordination.revision
+                registry = self.model.coordination
+                registry.compacted = max(registry.compacted, registry.revision - 1)  # the newest revision stays
 
     def _compare_digest(self, node: CheckedNode) -> None:
         machine = node.replica.machine

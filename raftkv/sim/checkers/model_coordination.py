@@ -6,6 +6,7 @@ those when they learn them, which is before they can use them.
 
 - A lease expires once leaders have served for its TTL since its last renewal. That is never earlier in real time than
   one TTL after an acknowledged renewal was sent.
+- A compaction drops only the changes up to its bounds.
 - The holders of a lock are its oldest requests, and tokens grow in the order of the requests.
 - A guarded write takes effect only while its token holds the lock, or its read has the expected reply.
 - A changed read gives a task back, without an error.
@@ -23,6 +24,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftkv.kv.command import Read, Write
+from raftkv.kv.commands.compaction import CompactChanges
 from raftkv.kv.commands.expect import Expect
 from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash
 from raftkv.kv.commands.hashes import GetField
@@ -151,8 +153,8 @@ class CoordinationModel:
         """By id and database."""
         self.schedules: dict[bytes, Schedule] = {}
         self.revision = 1
-        self.trimmed_at = 0
-        """The revision at which the history was last trimmed. Only older ones may be gone."""
+        self.compacted = 0
+        """The revision up to which a trim or a compaction may have dropped the history."""
         self.keys: dict[bytes, list[Reply]] = {}
         """The entry of each key in the registry."""
         self.events: list[Event] = []
@@ -162,6 +164,8 @@ class CoordinationModel:
         """What each cursor from 1 on stands for: a recorded change with its log index, or None for a feed's start."""
         self.feed_start: int | None = None
         """The cursor with which the dict's feed began; None while it has none."""
+        self.feed_compacted = 0
+        """The cursor up to which a compaction has dropped the changes."""
         self._feed_left_ms = 0
         self._now_us = now_us
         self._hits = hits
@@ -237,6 +241,8 @@ class CoordinationModel:
                 return _Expected("task database", self._enqueue(command, database))
             case CompleteTask() | FailTask() | FailTaskWithDelay() | PostponeTask():
                 return self._end_attempt(command, others)
+            case CompactChanges():
+                return _Expected("watches", self._compact(command))
             case TrackHash():
                 return _Expected("watches", self._track())
             case CompareAndSetField():
@@ -286,6 +292,13 @@ class CoordinationModel:
             else:
                 each.replaced = each.declared
         return {name for name, each in self.schedules.items() if name in names and each.returned}
+
+    def _compact(self, command: CompactChanges) -> Reply:
+        self.compacted = max(self.compacted, command.revision)
+        self.feed_compacted = max(self.feed_compacted, command.change)
+        if 0 < command.revision < self.revision:
+            self._hits["compaction-bound"] += 1
+        return [self.revision, len(self.field_changes), None]
 
     def _track(self) -> int:
         if self.feed_start is None:

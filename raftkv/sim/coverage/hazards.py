@@ -280,6 +280,7 @@ _TABLE: Final = (
     (242, "task-rerun", "conflict fails a task", "the commit of a task meets a conflict"),
     (250, "task-database", "databases share a task", "two databases have tasks with one id"),
     (251, "task-shared", "upgrade strands a task", "a task from before machine version 9 is claimed after it"),
+    (252, "compaction-bound", "purge hides a change from a watch", "changes follow the bounds of a compaction"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

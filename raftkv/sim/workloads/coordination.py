@@ -70,6 +70,7 @@ class Coordination:
             "producer": programs.producer,
             "scheduler": programs.scheduler,
             "publisher": programs.publisher,
+            "purger": programs.purger,
             "modifier": programs.modifier,
             "transactor": programs.transactor,
             "dict watcher": programs.dict_watcher,

@@ -205,8 +205,8 @@ class Programs:
         reply = yield Call([verb, b"%d" % self.cursors[prefix], b"0", prefix, b"PREFIX"], True, ready, pushed)
         if _is_transient(reply):
             yield self._rng.randint(*_RETRY_US)
-        elif _is_error(reply, "COMPACTED") and self.cursors[prefix] < self._model.trimmed_at - 1:
-            self.cursors[prefix] = self._model.trimmed_at - 1
+        elif _is_error(reply, "COMPACTED") and self.cursors[prefix] < self._model.compacted:
+            self.cursors[prefix] = self._model.compacted
         else:
             self._deliver(prefix, reply)
 
@@ -258,7 +258,9 @@ class Programs:
 
         call = Call(_words(f"RAFTKV.HWATCH dict {since} 0"), True, lambda: next((at for at, _ in following()), None))
         reply = yield from self._ask(call)
-        if _is_error(reply, "COMPACTED") and since < (self._model.feed_start or since + 1):
+        if _is_error(reply, "COMPACTED") and since < max(
+            self._model.feed_start or since + 1, self._model.feed_compacted
+        ):
             self.dict_cursor = 0
             return
         cursor = reply[0] if isinstance(reply, list) else since
@@ -266,6 +268,14 @@ class Programs:
         if cursor <= since or reply[1] != expected:
             raise Violation("watches", f"a watch on the dict from {since} gets {reply!r}; the log says {expected}")
         self.dict_cursor = cursor
+
+    def purger(self, spawn: Spawn) -> Program[None]:
+        """Drop the changes that were kept for watches a moment ago, as a purge does."""
+        session, bounds = self._session(), [b"0", b"0"]
+        while True:
+            yield 8 * self._think()
+            revision, change, _ = yield from session.write([b"RAFTKV.COMPACT", *bounds, b""])
+            bounds = [b"%d" % revision, b"%d" % change]
 
     # Tasks
 

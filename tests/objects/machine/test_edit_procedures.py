@@ -8,15 +8,10 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from msgspec import msgpack
 
 import raftkv
 from raftkv.errors import UnknownFormat
 from raftkv.net.loopback import HOST, Ports
-from raftkv.objects.machine import proxy
-from raftkv.objects.machine.journal import Journal
-from raftkv.objects.machine.records import TypedSaved
-from raftkv.objects.machine.typed_snapshots.call_history import calls_in
 from tests.history.commands import main, position, run
 from tests.waiting import run_program
 
@@ -126,23 +121,6 @@ def test_programs_that_convert_their_values_may_restart_while_a_type_is_declared
             for kind in old, new, old:
                 add_as(kind, node)
             assert running.add("tea", PRICE) == 4 * (number + 1) * PRICE
-
-
-def test_declaring_the_types_removes_the_calls_that_a_purge_leaves(make_node, monkeypatch):
-    monkeypatch.setattr(proxy, "_KEPT_AT_CLOSE_MS", 0)
-    node, secret = make_node().start(), "123456.789"
-
-    def survives_a_purge():
-        run(node, "history", "purge", "--yes")
-        saved = msgpack.decode(Journal(node, "prices").load()[1], type=TypedSaved)
-        calls = list(calls_in(saved.history)) if saved.history else []
-        return secret in repr([saved, calls, node.client.xrange("prices")])
-
-    add_as(Bare, node, Decimal(secret))
-    add_as(Bare, node)
-    assert survives_a_purge()
-    assert add_as(Declared, node) == Decimal(secret) + 2 * PRICE
-    assert not survives_a_purge()
 
 
 class WithImport(Bare):

@@ -1,0 +1,61 @@
+"""RAFTKV.COMPACT, which drops the changes that are kept for watches, so that a purge can erase their values.
+
+::
+
+    RAFTKV.COMPACT revision change after    [the current revision, the current change, the next after or nil]
+
+It drops a bounded part of the registry's history up to `revision`, and then of the hashes' feeds up to `change`,
+beginning with the feed `after`. The caller repeats it until `after` is nil.
+
+It also wakes every registry watch, which then advances its cursor. So a caller that first learns the current numbers
+with zeros, and then waits a moment, interrupts only the watches that lag.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import ClassVar, Final
+
+from raftkv.kv.command import Command, Write
+from raftkv.kv.commands.declaration import COORDINATION, Family
+from raftkv.kv.commands.local_wait import Natural, number
+from raftkv.kv.coordination import hash_feeds, history
+from raftkv.kv.coordination.rows import counter
+from raftkv.kv.keyspace import Changes
+from raftkv.kv.replies import Reply
+
+FAMILY: Final = Family(COORDINATION)
+
+
+class CompactChanges(Write, frozen=True, array_like=True, gc=False, tag=900):
+    """RAFTKV.COMPACT."""
+
+    logged_as: ClassVar[str] = "RAFTKV.COMPACT"
+    since_version: ClassVar[int] = 9
+    per_database: ClassVar[bool] = False
+    spans_slots: ClassVar[bool] = True
+    grows = False
+
+    revision: Natural
+    change: Natural
+    after: bytes
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.pushed[history.PROGRESS] = None
+        is_done = history.compact(changes, self.revision)
+        after = hash_feeds.compact(changes, self.change, self.after) if is_done else self.after
+        return [history.extent(changes).revision, counter(changes, hash_feeds.COUNTER), after]
+
+
+def _parse_compact(args: Sequence[bytes]) -> Command:
+    return CompactChanges(number(args[1], "the revision"), number(args[2], "the change"), args[3])
+
+
+FAMILY.declare(
+    "raftkv.compact",
+    4,
+    "write admin noscript no_multi",
+    _parse_compact,
+    "Drop the changes that are kept for watches",
+    find_keys=lambda query: [],
+)
