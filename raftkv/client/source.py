@@ -71,10 +71,14 @@ class Resolver:
         InvalidSettings: `source` is none of those, or is a client of the other kind.
     """
 
+    is_of_node = False
+    """Whether the source is an embedded node, or was one before it was pickled."""
+
     def __init__(self, source: object, owner: str, *, blocking: bool = True) -> None:
         self.source: Any = source.source if isinstance(source, Resolver) else source
         self.node = self.source if isinstance(self.source, EmbeddedNode) else None
         """The source, if it is an embedded node."""
+        self.is_of_node = source.is_of_node if isinstance(source, Resolver) else self.node is not None
         self._blocking = blocking
         self._is_client = isinstance(self.source, Client if blocking else AsyncClient)
         self._opened: tuple[object, _SharedClient, Any] | None = None

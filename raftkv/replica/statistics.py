@@ -26,6 +26,8 @@ class ReplicaStatistics:
         """The entries that this leader has appended and not yet committed, each with the time of its append."""
         self.role_changes: deque[tuple[int, RoleChange]] = deque(maxlen=ROLE_CHANGES_KEPT)
         """The latest changes, each with its monotonic time in milliseconds."""
+        self.leaderless_since_ms: int | None = 0
+        """The monotonic time at which the node lost its leader: 0 before the first, and None while it has one."""
         self.elections = 0
         """The terms in which this node was a candidate."""
         self.leader_changes = 0
@@ -41,6 +43,10 @@ class ReplicaStatistics:
         self.role_changes.append((now_ms, change))
         self.leading = change.role is Role.LEADER
         self.uncommitted.clear()
+        if change.leader is not None:
+            self.leaderless_since_ms = None
+        elif self.leaderless_since_ms is None:
+            self.leaderless_since_ms = now_ms
         # A sole voter wins within one Ready, and is never reported as a candidate.
         if change.role in (Role.CANDIDATE, Role.LEADER) and change.term > self._election_term:
             self._election_term = change.term

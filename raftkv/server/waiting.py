@@ -19,6 +19,10 @@ from raftkv.server.settings import Address
 LOG_DELAY_SECONDS: Final = 1.0
 """Nodes that are started together connect within this time, and log nothing."""
 
+CUT_OFF_MS: Final = 5_000
+"""The least time without a leader after which a node counts as cut off."""
+_CUT_OFF_ELECTION_TIMEOUTS: Final = 5
+
 _RECOVER: Final = (
     "Start every member that still has its data. If that elects no leader, stop all nodes, compare them with "
     "`raftkv recover --show`, and run `raftkv recover` on the one with the newest entry"
@@ -122,6 +126,22 @@ def waiting_for(raft: Raft, is_connected: Callable[[NodeId], object]) -> str:
     if voters - len(missing) >= majority(voters):
         return ""
     return f"waiting for {names}: an election needs {majority(voters)} of the {voters} voters"
+
+
+def cut_off(raft: Raft, is_heard: Callable[[NodeId], object], leaderless_ms: int, election_timeout_ms: int) -> str:
+    """Return why the other nodes may have committed any number of writes without `raft`; empty if they cannot have.
+
+    They need a majority among the voters that it does not hear from, connected or not. That spares a cluster of two,
+    and a long election.
+    """
+    if leaderless_ms < max(CUT_OFF_MS, _CUT_OFF_ELECTION_TIMEOUTS * election_timeout_ms):
+        return ""
+    configuration = raft.view.configuration
+    for voters in configuration.voters, configuration.outgoing:
+        missing = [voter for voter in voters if voter != raft.node and not is_heard(voter)]
+        if len(missing) >= majority(len(voters)):
+            return f"{raft.node} has had no leader for {leaderless_ms // 1000} s and cannot reach {', '.join(missing)}"
+    return ""
 
 
 def advice_on_moving(moved: Mapping[NodeId, Address]) -> str:

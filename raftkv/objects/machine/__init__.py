@@ -8,6 +8,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     api.py               Machine, the class that users subclass
     definition.py        its base methods, the decorators, and the introspection of subclasses
     proxy.py             the object that `Machine.replicated` returns
+    contact.py           ends its plain queries when the state no longer follows the cluster
     programs.py          lists the command versions that each process supports
     state.py             applies records to a machine: versions, rollback, determinism checks
     replay_rules.py      decides whether a replay by an edited class replaces the stored state

@@ -346,6 +346,7 @@ def _raft(replica: ReplicaInterface, facts: NodeFacts, counts: Counts) -> Fields
     yield "raft_supported_machine_version", MACHINE_VERSION
     yield "raft_log_bytes", facts.log_bytes
     yield "raft_fenced", facts.quarantined or ""
+    yield "raft_cut_off", facts.cut_off
     yield "raft_peers_connected", len(connected_peers(facts))
     yield "raft_requests_held", counts.held
     yield "raft_writes_queued", counts.queued
