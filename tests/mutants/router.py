@@ -75,7 +75,7 @@ def send_what_was_called_definite(patch: pytest.MonkeyPatch) -> None:
 
     def faulty(self: WriteSession, now_ms: int, unsent: Failure, *, leading: bool) -> None:
         for sealed in self._window:
-            sealed.expire(now_ms, ())
+            sealed.expire(now_ms, (), self._scripts)
         for run in self._runs:
             if run.deadline_ms <= now_ms:
                 run.answer([unsent] * run.count, 0)

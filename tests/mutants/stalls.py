@@ -11,8 +11,10 @@ from raftkv.kv.replies import Failure
 from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.overload.input_budget import InputBudget
 from raftkv.router.replicated import pops, session
+from raftkv.router.replicated.script_pops import ScriptPops
 from raftkv.router.write_run import WriteRun
 from raftkv.sim.swarm import Rates
+from tests.lua import test_script_pops
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.router.overload import test_waiting
@@ -32,7 +34,7 @@ _HALF_READ = Checks((test_input_budget.test_half_read_requests_that_fill_the_bud
 @plant("pop-delivery", by=_LOST_POPS)
 def pops_time_out(patch: pytest.MonkeyPatch) -> None:
     """A pop in the log is answered UNCERTAIN at its deadline."""
-    patch.setattr(session, "is_pop", lambda command: False)
+    patch.setattr(session, "is_pop", lambda command, script_pops: False)
 
 
 @plant("pop-delivery", by=_LOST_POPS)
@@ -54,7 +56,21 @@ def an_overdue_pop_is_refused(patch: pytest.MonkeyPatch) -> None:
 )
 def pops_in_transactions_time_out(patch: pytest.MonkeyPatch) -> None:
     """A transaction is never taken for a pop."""
-    patch.setattr(pops, "_transaction_pops", lambda transaction: False)
+    patch.setattr(pops, "holds_pop", lambda commands, script_pops: False)
+
+
+@plant(
+    "pop-delivery", by=Simulations(("pops are delivered",), replace(_STALLS, load=replace(_STALLS.load, scripts=1.0)))
+)
+def scripts_time_out(patch: pytest.MonkeyPatch) -> None:
+    """A job that a script takes during a stall is lost."""
+    patch.setattr(ScriptPops, "pops", lambda scripts, script: False)
+
+
+@plant("pop-delivery", by=Checks((test_script_pops.test_a_script_that_timed_out_by_its_calls_is_not_run_again,)))
+def a_script_that_timed_out_is_resent(patch: pytest.MonkeyPatch) -> None:
+    """It found no job at first, and takes one under the next leader."""
+    patch.setattr(session.PendingBatch, "_blank", lambda batch, places: None)
 
 
 @plant("load-waits", by=Checks((partial(test_waiting.test_time_in_a_moving_queue_does_not_count, {}),)))

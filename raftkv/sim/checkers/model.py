@@ -40,7 +40,7 @@ from raftkv.sim.checkers.model_databases import flattened, qualified, split
 from raftkv.sim.checkers.model_deferrals import Deferrals
 from raftkv.sim.checkers.model_functions import FunctionCommand, LibraryModel
 from raftkv.sim.checkers.model_values import Elements, SortedSet, Value
-from raftkv.sim.env.interpreter import ADD_SHA
+from raftkv.sim.env.interpreter import ADD_SHA, TAKE_SHA
 from raftkv.sim.trace import Violation
 
 TAG = b"tag:"
@@ -216,8 +216,10 @@ class Model:
             elif isinstance(write, FunctionCommand):
                 self.library.apply(write)
             elif isinstance(write, Eval):
-                if write.sha == ADD_SHA:  # the other is aborted
+                if write.sha == ADD_SHA:
                     self._apply_write(IncrementBy(write.keys[0], int(write.arguments[0])))
+                elif write.sha == TAKE_SHA:  # any other is aborted
+                    self._apply_write(ListPop(write.keys[0], left=True, count=None))
             elif isinstance(write, Clear):
                 self._flush(database)
             elif isinstance(write, SwapDatabases):

@@ -18,8 +18,10 @@ ADD: Final = (
 """
 ENDLESS: Final = b"redis.call('SET', KEYS[1], 'aborted') while true do end"
 """Writes, and then exceeds the time limit."""
+TAKE: Final = b"return redis.call('LPOP', KEYS[1])"
 
 ADD_SHA: Final = sha1_of(ADD)
+TAKE_SHA: Final = sha1_of(TAKE)
 
 LIBRARY: Final = b"""#!lua name=simulated
 local version, last = "%b", false
@@ -38,7 +40,7 @@ def version_of(code: bytes) -> bytes:
 
 
 class ScriptedInterpreter:
-    """An `Interpreter` that imitates `ADD`, `ENDLESS` and `LIBRARY`. Each takes `script_ms` on a clock of its own."""
+    """An `Interpreter` that imitates `ADD`, `ENDLESS`, `TAKE` and `LIBRARY`. Each takes `script_ms` on a clock of its own."""
 
     def __init__(self, script_ms: int = 40) -> None:
         self._script_ms = script_ms
@@ -55,10 +57,12 @@ class ScriptedInterpreter:
         """Do nothing: only `ENDLESS` exceeds the time limit."""
 
     def compile(self, sha: bytes, source: Callable[[], bytes]) -> Failure | None:
-        return None if source() in (ADD, ENDLESS) else Failure("ERR", "Error compiling script")
+        return None if source() in (ADD, ENDLESS, TAKE) else Failure("ERR", "Error compiling script")
 
     def run(self, sha: bytes, keys: Sequence[bytes], arguments: Sequence[bytes], seed: int, calls: Calls) -> Reply:
         self._now_ms += self._script_ms
+        if sha == TAKE_SHA:
+            return calls.call([b"LPOP", keys[0]])
         if sha != ADD_SHA:
             calls.call([b"SET", keys[0], b"aborted"])
             raise ScriptAborted("the script ran for too long; the script had no effect")

@@ -38,7 +38,7 @@ from raftkv.sim.checkers.model_functions import is_after_reset
 from raftkv.sim.checkers.model_values import value_of_reply
 from raftkv.sim.checkers.pops import PopChecker
 from raftkv.sim.env.clock import Schedule
-from raftkv.sim.env.interpreter import ADD, ENDLESS, LIBRARY
+from raftkv.sim.env.interpreter import ADD, ENDLESS, LIBRARY, TAKE
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.node import SimNode
 from raftkv.sim.trace import Trace, Violation
@@ -96,7 +96,7 @@ class Load(Struct, frozen=True, kw_only=True):
     places: bool = False
     """Whether members of sorted sets are also added with GEOADD."""
     scripts: float = 0.0
-    """The fraction of increments, failing commands and transfers that are scripts."""
+    """The fraction of increments, pops, failing commands and transfers that are scripts."""
     functions: float = 0.0
     """If there are scripts, the fraction of requests that load, call or flush a library."""
     elements: float = 0.0
@@ -430,6 +430,8 @@ class Workload:
             ],
             [40, 35, 20, 3, 2],
         )[0]
+        if kind == "pop" and self.load.scripts and rng.random() < self.load.scripts:
+            arguments = [b"EVAL", TAKE, b"1", key]
         return Request(kind, arguments, key, tag if tag in arguments else b"", self.floor)
 
     def _transaction(self, client: Client) -> list[Request]:
