@@ -81,6 +81,8 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/objects/syncobj/pending_import.py": "it looks for the files of PySyncObj",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
+    "raftkv/server/client_socket.py": "it makes a Unix socket, which holds no data",
+    "raftkv/testing/ages.py": "it asks how old an application's data directory is",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
     "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
     "raftkv/backup/hashes.py": "it resolves the path of the backups, for a report",
@@ -96,6 +98,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
+    "tests/testing/test_redirect.py": "it passes objects on as a process pool does",
     "tests/objects/process_cells.py": "it reads only what its test has pickled",
     "tests/objects/test_processes.py": "it reads only what it has pickled itself",
     "tests/fs/writers.py": "it reads only what it has pickled itself",

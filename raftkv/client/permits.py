@@ -15,10 +15,16 @@ class Permits:
         self._first: deque[asyncio.Future[None]] = deque()
         self._others: deque[asyncio.Future[None]] = deque()
 
+    def try_acquire(self) -> bool:
+        """Take a permit if one is free, and return whether it was."""
+        if not self._free:
+            return False
+        self._free -= 1
+        return True
+
     async def acquire(self, *, priority: bool = False) -> None:
         """Wait for a permit."""
-        if self._free:
-            self._free -= 1
+        if self.try_acquire():
             return
         queue = self._first if priority else self._others
         granted = asyncio.get_running_loop().create_future()

@@ -58,7 +58,7 @@ class Listener(Struct, frozen=True):
     """One of a node's ports.
 
     Attributes:
-        name: client, peer or admin.
+        name: client, socket, sentinel, peer or admin.
         exposed: Whether other machines can reach it.
         authenticated: Whether it requires a password, the cluster secret or a certificate.
         encrypted: Whether it accepts only TLS.

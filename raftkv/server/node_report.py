@@ -51,6 +51,8 @@ def _listeners(settings: NodeSettings, node: NodeAssembly, clients: ClientServer
     tls = settings.tls
     encrypted = tls is not None and not tls.optional
     found = []
+    if settings.client_socket is not None:
+        found.append(Listener("socket", str(settings.client_socket), False, node.router.access.needs_login))
     if not settings.private:
         needs_login = node.router.access.needs_login or (encrypted and settings.tls_auth_clients)
         exposed = settings.client_port_is_reachable and not clients.shields(settings.client)

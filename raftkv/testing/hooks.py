@@ -1,20 +1,20 @@
-"""Connects the library's `Hooks` to the redirections and the test worker."""
+"""Connects the library's `Hooks` to the redirections and the test worker. Importing it installs them."""
 
 from __future__ import annotations
 
 import time
 from typing import Any
 
+from raftkv import hooks
 from raftkv.client import Client, Dedicated
 from raftkv.client.base import BaseClient
 from raftkv.client.portable import Portable
 from raftkv.embedded.node import Node
-from raftkv.hooks import Hooks
 from raftkv.tasks.cron import Schedule
 from raftkv.testing import redirection, worker
 
 
-class HooksForTests(Hooks):
+class HooksForTests(hooks.Hooks):
     """The hooks of a process that has imported `raftkv.testing`."""
 
     def client_created(self, client: BaseClient | Dedicated) -> None:
@@ -28,3 +28,6 @@ class HooksForTests(Hooks):
 
     def redirected(self, source: str | Portable | Client[Any]) -> Portable | None:
         return redirection.portable_for(source)
+
+
+hooks.current = HooksForTests()

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from raftkv.client.url import Address, Settings, check_timeout, parse_url
+from raftkv.client.url import Address, Settings, check_timeout, in_url, parse_url, socket_url
 from raftkv.errors import InvalidSettings
 
 
@@ -27,6 +29,21 @@ def test_a_url_names_nodes_and_settings() -> None:
     assert parse_url("redis://h1").password is None
     assert parse_url("raftkv://h1").discover
     assert not parse_url("raftkv://h1?discover=no").discover
+
+
+def test_a_url_names_a_unix_socket() -> None:
+    path = Path("/srv/a, b@c?[d]%41/\udcff/socket")
+    settings = parse_url(socket_url(path).replace("://", "://user:secret@") + "?db=2")
+    assert (settings.addresses, settings.password, settings.db) == ((Address(str(path), 0),), "secret", 2)
+    assert parse_url(f"raftkv://{in_url(str(path))},h1/2").addresses == (*settings.addresses, Address("h1", 7001))
+
+
+@pytest.mark.parametrize(
+    "url", ["raftkv+unix://data/socket", "raftkv+unix:///", "raftkv+unix:///a%00", "raftkv+unix:///a?tls_ca=ca"]
+)
+def test_a_socket_needs_an_absolute_path_and_no_tls(url: str) -> None:
+    with pytest.raises(InvalidSettings):
+        parse_url(url)
 
 
 def test_an_argument_takes_the_place_of_what_the_url_says() -> None:

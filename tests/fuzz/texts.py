@@ -131,6 +131,7 @@ def seeds() -> list[bytes]:
     seeds += [
         b"\6" + one for one in (b"127.0.0.1:7001, h2", b"raftkv://u:p@[::1]:7001,h?timeout=5", b"redis://[h]", b"x:y")
     ]
+    seeds += [b"\6" + one for one in (b"raftkv+unix://u:p@/a%2Cb/socket?db=1", b"raftkv://%2Fa%2Fsocket,h")]
     return [*seeds, b"\3" + state, b"\4" + whole, b"\4" + whole.replace(b"127.0.0.1:1", b"0.0.0.0:1") + b"yes"]
 
 

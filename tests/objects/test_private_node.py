@@ -14,6 +14,7 @@ from click.testing import CliRunner
 
 import raftkv
 from raftkv.client.url import parse_url
+from raftkv.embedded import run
 from raftkv.embedded.node import _DefaultAddress
 from raftkv.fs import FileSystem
 from raftkv.server import client_socket
@@ -58,7 +59,7 @@ def test_the_socket_is_private_in_an_open_directory_and_goes_with_the_node(site)
         node.client.set("key", "value")
         assert get(node.url, "key") == b"value"
         assert stat.S_IMODE(socket_of(node).parent.stat().st_mode) == 0o700
-        assert [one.name for one in node.status().report.listeners] == ["peer"]
+        assert [one.name for one in node.status().report.listeners] == ["socket", "peer"]
     assert not socket_of(node).parent.exists()
     with pytest.raises(raftkv.Unavailable, match="no node listens there"):
         raftkv.connect(node.url, timeout=0.05).get("key")
@@ -86,6 +87,14 @@ def test_other_processes_reach_it_across_a_restart(site, name, shared):
             pool.submit(operator.setitem, items, "key", number).result()
             assert (node.url, items["key"], asyncio.run(read())) == (url, number, 1)
     assert not socket_of(node).parent.exists()
+
+
+def test_a_workers_child_has_the_url_of_the_ephemeral_node_that_it_borrows(site, monkeypatch):
+    with bare(site, None) as node:
+        url = node.url
+        monkeypatch.setitem(run.borrowed, "n1", node._run.connect)
+        with bare(site, None) as in_child:
+            assert in_child.url == url
 
 
 @pytest.mark.long
@@ -135,6 +144,7 @@ def test_the_command_line_takes_the_directory_or_the_url(site, monkeypatch):
         for server in (node.url, site.root / "data", "./data", socket_of(node)):
             assert command("get", "key", "--server", server, "--db", "1") == "value"
         assert str(socket_of(node)) in command("member", "list", "--server", "data", "--json")
+        assert "ok       ports" in command("doctor", "--server", "data")
         command("backup", "create", "backups", "--server", "data")
         command("history", "purge", "--yes", "--server", "data")
 
