@@ -36,7 +36,8 @@ from msgspec import UNSET, Struct, UnsetType
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
 from raftkv.objects.machine.shapes import dropped_part, shape_of
 from raftkv.objects.machine.state_diff import comparable
-from raftkv.objects.values.refusals import unsupported_note
+from raftkv.objects.values.refusals import Unstorable, unsupported_note
+from raftkv.objects.values.untyped_parts import UntypedParts
 from raftkv.objects.values.value_parts import with_defaults
 
 _MARK: Final = "_raftkv_mark"
@@ -181,13 +182,14 @@ class Method:
         self._result: msgspec.msgpack.Decoder[Any] = _decoder(self.result_type, self.name)
         self.shape = shape_of({name: hints[name] for name in self.parameters})
         self._has_records = any("record" in names for names in self.shape.values())
+        self._untyped = {name: UntypedParts(hints[name]) for name in self.parameters}
 
     def encode(self, args: tuple[object, ...], named: dict[str, object]) -> bytes:
         """Encode the arguments of a call for the journal.
 
         Raises:
             TypeError: The arguments do not match the signature.
-            InvalidRequest: An argument has the wrong type.
+            InvalidRequest: An argument has the wrong type, or would arrive as another for lack of an annotation.
         """
         bound = self.signature.bind(None, *args, **named)
         bound.apply_defaults()
@@ -199,6 +201,13 @@ class Method:
         except (TypeError, ValueError, OverflowError, RecursionError) as error:  # msgspec's own errors are ValueErrors
             note = unsupported_note(self.arguments_type)
             raise InvalidRequest(f"invalid arguments for {self.name}: {error}{note}") from error
+        for name, untyped in self._untyped.items():
+            try:
+                untyped.check(bound.arguments[name])
+            except Unstorable as error:
+                raise InvalidRequest(
+                    f"invalid arguments for {self.name}: {name}{error.path} {error.problem}; {error.advice}"
+                ) from None
         return stored
 
     def _with_defaults(self, stored: bytes, decoded: tuple[Any, ...]) -> bytes:

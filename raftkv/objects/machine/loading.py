@@ -15,21 +15,26 @@ from raftkv.events import event_logger
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, TypedSaved
-from raftkv.objects.machine.shapes import dropped_part, renumbered_member, retyped_field, undeclared_field
+from raftkv.objects.machine.shapes import dropped_part, has_untyped_part, renumbered_member, retyped_field
 from raftkv.objects.machine.typed_snapshots import migration
 from raftkv.objects.machine.typed_snapshots.corrections import Corrector, attach_record_data
+from raftkv.objects.machine.typed_snapshots.declared_types import types_for_loading, types_for_migration
 from raftkv.objects.values.value_parts import with_defaults
 
 _events = event_logger()
 
 
 class Loaded(NamedTuple):
-    """A loaded `machine`, the `state` and `corrector` that restore it again, and whether it was `migrated`."""
+    """A loaded `machine`, the `state` and `corrector` that restore it again, and whether it was `migrated`.
+
+    `lost_types` names the classes and fields whose values were loaded without their types.
+    """
 
     machine: MachineBase
     state: bytes
     corrector: Corrector | None
     migrated: bool
+    lost_types: tuple[str, ...] = ()
 
 
 def restored(kind: type[MachineBase], state: bytes, corrector: Corrector | None = None) -> MachineBase:
@@ -72,7 +77,9 @@ def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool, accep
             if result is not None and (problem or renamed or retyped or result.state != saved.state):
                 loaded, problem = _attempt(kind, result, migrated=True)
                 if loaded is None:
-                    raise UnknownFormat(f"the result of {kind.__name__}.migrate_state does not load whole: {problem}")
+                    raise UnknownFormat(
+                        f"the result of {kind.__name__}.migrate_state does not load whole: {problem}; correct the hook"
+                    )
     if loaded is None and may_migrate and accept_changes and saved.types is not None:
         loaded, _ = _attempt(kind, msgspec.structs.replace(saved, digest=None), accepted=True)
     if loaded is None:
@@ -83,36 +90,22 @@ def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool, accep
     return loaded
 
 
-def lost_types(saved: TypedSaved, loaded: Loaded) -> list[str]:
-    """Return the classes and fields whose values were loaded without their types."""
-    if has_own_format(type(loaded.machine)):
-        return []
-    lost = [] if loaded.corrector is None else sorted(loaded.corrector.left_plain)
-    if path := undeclared_field(saved.shape or {}, definition_of(type(loaded.machine)).shape):
-        lost.append(f"the field {path}")
-    return lost
-
-
-def is_rejection(error: UnknownFormat) -> bool:
-    """Return whether `load` raised `error` because the hook rejected the data.
-
-    A TypeError or an AttributeError is what a hook raises if it expects typed values, and gets plain ones.
-    """
-    return error.__cause__ is not None and not isinstance(error.__cause__, TypeError | AttributeError)
-
-
 def _migrated(
     kind: type[MachineBase], hook: Callable[[dict[str, Any]], object], saved: TypedSaved, problem: str | None
 ) -> TypedSaved | None:
     """Run the hook. It may fail on a state that has no `problem`, since it may be left over from an earlier change."""
     try:
-        if saved.types is None:
+        types = types_for_migration(kind, saved)
+        keeps_types = saved.types is not None or has_untyped_part(definition_of(kind).shape)
+        if types is None and not keeps_types:
             return TypedSaved({}, 0, msgspec.msgpack.encode(hook(msgspec.msgpack.decode(saved.state))))
-        state, types = migration.migrate(kind, hook, saved.state, saved.types)
-        return TypedSaved({}, 0, state, types=types)
+        state, types = migration.migrate(kind, hook, saved.state, types)
+        return TypedSaved({}, 0, state, types=types if keeps_types else None)
     except Exception as error:
         if problem:
-            raise UnknownFormat(f"{kind.__name__}.migrate_state raised {error!r} on a state where {problem}") from error
+            raise UnknownFormat(
+                f"{kind.__name__}.migrate_state raised {error!r} on a state where {problem}; correct the hook"
+            ) from error
         return None
 
 
@@ -125,9 +118,10 @@ def _attempt(
     if renumbered := renumbered_member(*shapes):
         return None, f"the field {renumbered}"
     corrector = None
-    if saved.types is not None:
-        attach_record_data(saved.types, saved.state)
-        corrector = Corrector(kind, saved.types, migrated=migrated, accepted=accepted)
+    types, undeclared = (saved.types, []) if own_format else types_for_loading(kind, saved)
+    if types is not None:
+        attach_record_data(types, saved.state)
+        corrector = Corrector(kind, types, migrated=migrated, accepted=accepted)
     try:
         machine = restored(kind, saved.state, corrector)
     except msgspec.DecodeError as error:
@@ -136,7 +130,8 @@ def _attempt(
     if not own_format and (path := _changed_field(machine, saved, corrector)) is not None:
         return None, f"the field {path} would be dropped or changed"
     state = machine.snapshot() if migrated and corrector is None else saved.state
-    return Loaded(machine, state, corrector, migrated or accepted), None
+    lost = [*sorted(corrector.left_plain if corrector else ()), *(f"the field {path}" for path in undeclared)]
+    return Loaded(machine, state, corrector, migrated or accepted, tuple(lost)), None
 
 
 def _changed_field(machine: MachineBase, saved: TypedSaved, corrector: Corrector | None) -> str | None:

@@ -5,7 +5,8 @@ combination of facts. The tables follow from four rules:
 
 1. *Other data needs consent.* The program gives it with `accept_changes=True`, or with a `migrate_state` that has
    converted the state from which the replay starts.
-2. *A hook's rejection stands.* If `migrate_state` has rejected the snapshot, a replay must keep every saved value.
+2. *A mistake is no consent.* Without `accept_changes=True`, a replay must keep every saved value. It may run because
+   `migrate_state` has failed, and would give past calls the effects of the new commands.
 3. *No change is silent.* A replay that changes or migrates the data logs a warning.
 4. *Only an opening machine is rewritten.* Afterwards the program has seen the state, so a difference stops it.
 """
@@ -20,7 +21,6 @@ class ReplayCause(enum.Enum):
 
     ACCEPTED_CHANGES = "the program has passed accept_changes=True"
     MISMATCH = "the snapshot does not load whole into this class"
-    REJECTION = "migrate_state has rejected the snapshot's data"
     LOST_TYPES = "the snapshot loads, but some values would lose their types"
 
 
@@ -41,7 +41,7 @@ def decide_replay(cause: ReplayCause, *, differs: bool, migrated: bool, loses_va
         migrated: `migrate_state` has converted the state from which it started.
         loses_values: it lacks a value of the snapshot, even under another name.
     """
-    if cause is ReplayCause.REJECTION and loses_values:
+    if loses_values and cause is not ReplayCause.ACCEPTED_CHANGES:
         return ReplayAction.DISCARD
     if not differs:
         return ReplayAction.USE_AND_WARN if migrated else ReplayAction.USE

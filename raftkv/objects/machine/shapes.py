@@ -17,7 +17,6 @@ from raftkv.objects.machine.records import Shape
 _MEMBER: Final = " = "
 _NAMES: Final = {"vartuple": "tuple", "frozenset": "set", "bytearray": "bytes", "memoryview": "bytes"}
 _SCALARS: Final = frozenset({"none", "bool", "int", "float", "str", "bytes"})
-_SELF_DESCRIBING: Final = _SCALARS | {"list", "dict", "any"}
 _CONVERTIBLE: Final = ({"int", "float", "enum"}, {"str", "enum"}, {"list", "tuple", "set"})
 
 
@@ -86,13 +85,32 @@ def retyped_field(recorded: Shape, ours: Shape) -> str | None:
     return None
 
 
-def undeclared_field(recorded: Shape, ours: Shape) -> str | None:
-    """Return the first path that has lost a declaration without which its values are restored as other types."""
-    untyped = [path for path, names in ours.items() if "any" in names and "any" not in recorded.get(path, ())]
-    for path, names in recorded.items():
-        if not _SELF_DESCRIBING.issuperset(names) and any(f"{path}[".startswith(f"{outer}[") for outer in untyped):
-            return path
-    return None
+def has_untyped_part(shape: Shape) -> bool:
+    """Return whether any value is accepted at some path. ``object`` is a custom type."""
+    return any("any" in names or "custom" in names for names in shape.values())
+
+
+def enum_members(shape: Shape, path: str) -> dict[str, str]:
+    """Return the name of each member of the enum at `path`, by the repr of its value."""
+    prefix = path + _MEMBER
+    return {each.removeprefix(prefix): names[0] for each, names in shape.items() if each.startswith(prefix)}
+
+
+def member_name(shape: Shape, path: str, value: object) -> str | None:
+    """Return the name that `value` has in the enum at `path`. A combination of flags has none."""
+    return shape.get(f"{path}{_MEMBER}{value!r}", [None])[0]
+
+
+def record_fields(shape: Shape) -> dict[str, dict[str, str]]:
+    """Return the paths of each record's fields, by the record's path with its tag and by their stored names."""
+    records: dict[str, dict[str, str]] = {}
+    for path, names in shape.items():
+        record, is_field, name = path.rpartition(".")
+        if name == "*":
+            records[record] = records.setdefault(names[0].removeprefix("as "), {})
+        elif is_field and _MEMBER not in path and not name.endswith("]"):
+            records.setdefault(record, {})[name] = path
+    return records
 
 
 def renumbered_member(recorded: Shape, ours: Shape) -> str | None:

@@ -10,6 +10,7 @@ Invariants:
   about one copy of the state, and nothing while commands succeed.
 - A saved state restores exactly. A state with two references to one mutable object, or with a value that not even
   `corrections` restore, is not saved. The exception is an equal value of the type that is declared at its place.
+- A query that changes the state is undone and refused, in its first calls and while the state is small.
 - A process that lacks the code for a record stops following. It never skips or guesses.
 - A process in which a call has another effect than the journal records stops following (see `outcomes`).
 - A migration, or an accepted change of the class, begins a new *generation* of the state and stops older programs.
@@ -21,6 +22,7 @@ Invariants:
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from contextlib import suppress
 from copy import deepcopy
 from datetime import UTC, datetime
@@ -35,7 +37,7 @@ from raftkv.objects.machine.alias_check import check_restorable
 from raftkv.objects.machine.definition import MachineBase, Method, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, result_digest, unmatched_paths
 from raftkv.objects.machine.hidden_state import HiddenState
-from raftkv.objects.machine.loading import Loaded, fields_of, is_rejection, load, lost_types, restored, state_digest
+from raftkv.objects.machine.loading import Loaded, fields_of, load, restored, state_digest
 from raftkv.objects.machine.outcomes import Outcomes
 from raftkv.objects.machine.records import (
     TYPED_SNAPSHOTS,
@@ -56,7 +58,7 @@ from raftkv.objects.machine.replay_rules import (
     decide_replay,
 )
 from raftkv.objects.machine.saving import begin_history, serialise
-from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter, undeclared_field
+from raftkv.objects.machine.shapes import changed_parameter, conflicting_parameter
 from raftkv.objects.machine.state_diff import comparable, reorder_sets
 from raftkv.objects.machine.type_check import changed_type
 from raftkv.objects.machine.typed_snapshots import call_history
@@ -76,8 +78,9 @@ _CHECKED_BYTES_PER_CALL: Final = 1 << 10
 """A state of up to this size is compared after every call, and one of n times this size after every nth."""
 _CHECKED_BYTES_PER_SECOND: Final = 100 << 10
 _MAX_DIGESTED_BYTES: Final = 16 << 20
-_LOST_TYPE_ADVICE: Final = "this program lacks that type, so do not run it beside programs that have it"
-_DECLARATION_ADVICE: Final = "stop the programs that lack this declaration; after a restart they would get plain values"
+_CHECKED_QUERY_CALLS: Final = 3
+_CHECKED_QUERY_BYTES: Final = 4 << 10
+"""Beyond its first calls, a query is checked only while the state is this small: that serialises it twice."""
 _WAY_BACK: Final = (
     "check the data; to take this back, run `raftkv backup create DEST --at MOMENT` with a moment before this event "
     "while the cluster's history has it (an hour by default), and restore that backup"
@@ -151,6 +154,10 @@ class MachineState:
         self._outside_fields: str | None = None
         """An attribute that is not a field, but that one of those commands has changed."""
         self._reported_changes: set[str] = set()
+        self._query_checks: Counter[str] = Counter()
+        """How often each query was found to change nothing."""
+        self._queried_bytes = 0
+        """The size of the state at the last such check."""
         self._generation = 0
         self._state_bytes = len(self._saved)
         self.outcomes = Outcomes([])
@@ -310,21 +317,29 @@ class MachineState:
         try:
             loaded = load(self._kind, saved, may_migrate=self.opening, accept_changes=accept_changes)
         except UnknownFormat as error:
-            cause = ReplayCause.REJECTION if is_rejection(error) else ReplayCause.MISMATCH
-            if self._rebuild(saved, cause, str(error)):
+            if self._rebuild(saved, ReplayCause.MISMATCH, str(error)):
                 return
             raise
-        loses_types = not loaded.migrated and lost_types(saved, loaded)
-        if loses_types and self._rebuild(saved, ReplayCause.LOST_TYPES, "the snapshot would lose types"):
-            return
-        for name in lost_types(saved, loaded):
-            self._report_conversion(f"values of {name} are restored without their type; {_LOST_TYPE_ADVICE}")
-        if saved.types is not None and not loaded.migrated:
-            self._report_declaration(saved)
+        if loaded.lost_types and not loaded.migrated:
+            if self._rebuild(saved, ReplayCause.LOST_TYPES, "the snapshot would lose types"):
+                return
+            loaded = self._without_types(loaded, accept_changes)
+        for name in loaded.lost_types:
+            self._report_conversion(f"values of {name} are restored without their type")
         self._start_from(loaded, None if loaded.migrated else saved.history)
 
+    def _without_types(self, loaded: Loaded, accept_changes: bool) -> Loaded:
+        """Return `loaded` as a new generation of the state. Raise `UnknownFormat` unless the program accepts that."""
+        if not accept_changes:
+            raise UnknownFormat(
+                f"values of {', '.join(loaded.lost_types)} would be restored without their type in this "
+                f"{self._kind.__name__}; declare that type again, or open the machine once with accept_changes=True to "
+                "keep them as plain values"
+            )
+        return loaded._replace(migrated=True)
+
     def _start_from(self, loaded: Loaded, history: CallHistory | None) -> None:
-        self.machine, self._saved, self._corrector, self.rewritten = loaded
+        self.machine, self._saved, self._corrector, self.rewritten, _ = loaded
         self._history, self._replay, self._replay_bytes, self._outside_fields = history, [], 0, None
 
     def _rebuild(self, saved: TypedSaved, cause: ReplayCause, reason: str) -> bool:
@@ -357,7 +372,8 @@ class MachineState:
         replayed = MachineState(self._kind, accept_changes=accept_changes)
         replayed._active = self._active
         start = TypedSaved({}, 0, history.state, history.shape, history.digest)
-        replayed._start_from(load(self._kind, start, may_migrate=self.opening), None)
+        loaded = load(self._kind, start, may_migrate=self.opening)
+        replayed._start_from(self._without_types(loaded, accept_changes) if loaded.lost_types else loaded, None)
         for call, time_ms in call_history.calls_in(history):
             outcome = replayed._apply_call(call, time_ms)
             if isinstance(outcome, Raised):
@@ -369,11 +385,6 @@ class MachineState:
         _events.warning(
             "state_recomputed", machine=self._kind.__name__, changed_fields=fields, reason=reason, advice=_WAY_BACK
         )
-
-    def _report_declaration(self, saved: TypedSaved) -> None:
-        """Warn if the class that wrote `saved` would lose a type in the snapshots of this one."""
-        if path := undeclared_field(self._definition.shape, saved.shape or {}):
-            _events.warning("type_declared", machine=self._kind.__name__, field=path, advice=_DECLARATION_ADVICE)
 
     # Comparing states.
 
@@ -495,7 +506,7 @@ class MachineState:
             ) from error
 
     def query(self, name: str, args: tuple[object, ...], named: dict[str, object], check: bool) -> Any:
-        """Run the query `name`. With `check`, run it on a copy and verify that it changes nothing.
+        """Run the query `name`. With `check`, every call is checked for a change of the state.
 
         Raises:
             TypeError: The arguments do not match the signature.
@@ -503,11 +514,30 @@ class MachineState:
             Exception: Anything that the query raises.
         """
         method = self._definition.queries[name]
-        machine = deepcopy(self.machine) if check else self.machine
-        value = method.run(machine, method.arguments(method.encode(args, named)))
-        if check and fingerprint(machine) != fingerprint(self.machine):
-            raise InvalidRequest(f"{method.name} is a query but changes the state; the change was discarded")
-        return value
+        arguments = method.arguments(method.encode(args, named))
+        is_due = self._query_checks[name] < _CHECKED_QUERY_CALLS or self._queried_bytes <= _CHECKED_QUERY_BYTES
+        before = self._serialised() if check or is_due else None
+        try:
+            return method.run(self.machine, arguments)
+        finally:
+            if before is not None:
+                self._check_unchanged(name, before)
+
+    def _serialised(self) -> bytes | None:
+        try:
+            return self.machine.snapshot()
+        except (TypeError, ValueError, OverflowError, RecursionError):  # it cannot be saved, which `_save` reports
+            return None
+
+    def _check_unchanged(self, query: str, before: bytes) -> None:
+        if self._serialised() != before:
+            self._roll_back()
+            raise InvalidRequest(
+                f"{self._definition.queries[query].name} is a query but changes the state; the change was discarded. "
+                "Mark it as a command, or work on a copy; read a defaultdict with get()"
+            )
+        self._query_checks[query] += 1
+        self._queried_bytes = len(before)
 
     # Saving and rollback.
 
@@ -550,7 +580,7 @@ class MachineState:
             _events.exception("state_not_saved", machine=self._kind.__name__, reason=repr(error))
 
     def _roll_back(self) -> None:
-        """Roll back the command that just raised."""
+        """Roll back the command that just raised, or a query's change."""
         machine = restored(self._kind, self._saved, self._corrector)
         for call, time_ms in self._replay:
             method = self._method(call.command, call.version)

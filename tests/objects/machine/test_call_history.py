@@ -121,12 +121,11 @@ def test_a_replay_never_undoes_a_migration():
     assert opened(release(int, name="rows"), snapshot, accept_changes=True).machine.rows == [1, 2, 9, 3]
 
 
-def test_a_long_history_is_discarded_and_a_lost_type_is_reported(caplog):
+def test_a_long_history_is_discarded_and_declared_types_are_still_restored():
     old = release(Decimal, list[Decimal])
     snapshot = after(opened(old, saved(old, call_history.MAX_BYTES // 2)), 3)
     assert len(snapshot) < 2_000
-    assert opened(release(Decimal), snapshot).machine.items == ["1", "2", "3"]
-    assert "the field items[]" in caplog.text
+    assert opened(release(Decimal), snapshot).machine.items == [Decimal(1), Decimal(2), Decimal(3)]
 
 
 def test_an_edited_machine_reopens_on_a_node(node):

@@ -93,21 +93,21 @@ EDITS = {
     "edit records in place": Row(UNITS, "for v in s['lines']: v['units'] = v.pop('count')", "Line(who='a', units=3)"),
     "copy records to dicts": Row({"lines": "rows"}, rows("{**v}"), "[{'who': 'a', 'count': 3}]"),
     # Hooks that expect typed values.
-    "multiply": Row(CENTS, funds("100 * v"), balance(1900), REFUSED, RECOMPUTED),
-    "multiply a declared Decimal": Row(CENTS, funds("100 * v"), balance(1900), REFUSED, RECOMPUTED, DECLARE_MONEY),
-    "multiply and raise the fee": Row(CENTS | FEE, funds("100 * v"), balance(1700), REFUSED, RECOMPUTED),
-    "multiply and add a field": Row(CENTS | COUNTER, funds("100 * v"), "paid=2", REFUSED, RECOMPUTED),
+    "multiply": Row(CENTS, funds("100 * v"), REFUSED),
+    "multiply a declared Decimal": Row(CENTS, funds("100 * v"), REFUSED, base=DECLARE_MONEY),
+    "multiply and raise the fee": Row(CENTS | FEE, funds("100 * v"), REFUSED),
+    "multiply and add a field": Row(CENTS | COUNTER, funds("100 * v"), REFUSED),
     "multiply and drop a version": Row(CENTS | DROP_VERSION, funds("100 * v"), REFUSED),
     "round": Row(RENAME, funds("round(v, 2)"), KEPT, REFUSED, RECOMPUTED),
-    "round and raise the fee": Row(RENAME | FEE, funds("round(v, 2)"), balance(17), REFUSED, RECOMPUTED),
+    "round and raise the fee": Row(RENAME | FEE, funds("round(v, 2)"), REFUSED),
     "add a bonus": Row(RENAME, funds("v + 5"), KEPT, REFUSED, RECOMPUTED),
     "format": Row(RENAME, funds("Decimal(f'{v:.2f}')"), KEPT, REFUSED, RECOMPUTED),
-    "read a member's name": Row(FLAGS, cards("v.name == 'CARD'"), "{'a': True}", REFUSED, RECOMPUTED),
-    "read a record's attribute": Row(NUMBERS, rows("v.count"), "rows=[3]", REFUSED, RECOMPUTED),
+    "read a member's name": Row(FLAGS, cards("v.name == 'CARD'"), REFUSED),
+    "read a record's attribute": Row(NUMBERS, rows("v.count"), REFUSED),
     # Hooks whose results do not load.
-    "forget a removed field": Row(RENAME | DROP_KINDS, MOVE, balance(19), REFUSED, RECOMPUTED),
+    "forget a removed field": Row(RENAME | DROP_KINDS, MOVE, REFUSED),
     "forget a record's field": Row(RENAME | UNITS, MOVE, "units=3", REFUSED, RECOMPUTED),
-    "misspell a field": Row(RENAME | FEE, "s['fund'] = s.pop('money')", balance(17), REFUSED, RECOMPUTED),
+    "misspell a field": Row(RENAME | FEE, "s['fund'] = s.pop('money')", REFUSED),
     # Hooks that reject the data.
     "reject values that a replay changes": Row(CENTS, REJECT, REFUSED),
     "reject values that a replay drops": Row(RENAME | DROP_KINDS, f"del s['kinds']; {REJECT}", REFUSED),
@@ -167,15 +167,20 @@ def test_accepted_changes_keep_the_calls_of_a_retired_command():
     assert KEPT in reopened(first_snapshot(), RETIRE, accept=True)
 
 
-def test_the_warning_names_the_changed_field_the_error_and_the_way_back(caplog):
-    reopened(first_snapshot(), {"kinds": "cards"} | FEE, cards("v.name"))
-    for part in "changed_fields=money ", "AttributeError", "raftkv backup create":
+def test_a_hook_that_fails_does_not_make_past_calls_pay_a_new_fee():
+    with pytest.raises(UnknownFormat, match="AttributeError"):
+        reopened(first_snapshot(), {"kinds": "cards"} | FEE, cards("v.name"))
+
+
+def test_the_warning_names_the_changed_field_the_cause_and_the_way_back(caplog):
+    reopened(first_snapshot(), FEE, accept=True)
+    for part in "changed_fields=money ", "accept_changes", "raftkv backup create":
         assert part in caplog.text
 
 
-def test_both_releases_warn_of_a_new_declaration(caplog):
+def test_a_declaration_of_scalars_can_be_rolled_back(caplog):
     assert KEPT in reopened(first_snapshot(), DECLARE)
-    assert events(caplog) == "type_declared"
-    caplog.clear()
-    assert "{'a': '19.00'}" in reopened(first_snapshot(DECLARE), {})
-    assert events(caplog) == "state_converted"
+    assert KEPT in reopened(first_snapshot(DECLARE_MONEY | DECLARE_KINDS, has_history=False), {})
+    assert not events(caplog)
+    with pytest.raises(UnknownFormat, match="lines"):
+        reopened(first_snapshot(DECLARE), {})

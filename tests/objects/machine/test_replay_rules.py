@@ -6,20 +6,20 @@ import pytest
 
 from raftkv.objects.machine.replay_rules import DivergenceAction, ReplayCause, decide_divergence, decide_replay
 
-CAUSES = ReplayCause.ACCEPTED_CHANGES, ReplayCause.MISMATCH, ReplayCause.LOST_TYPES, ReplayCause.REJECTION
+CAUSES = ReplayCause.ACCEPTED_CHANGES, ReplayCause.MISMATCH, ReplayCause.LOST_TYPES
 
 
 @pytest.mark.parametrize(
     ("differs", "migrated", "loses_values", "action_by_cause"),
     [
-        (False, False, False, "USE USE USE USE"),
-        (False, False, True, "USE USE USE DISCARD"),
-        (False, True, False, "USE_AND_WARN USE_AND_WARN USE_AND_WARN USE_AND_WARN"),
-        (False, True, True, "USE_AND_WARN USE_AND_WARN USE_AND_WARN DISCARD"),
-        (True, False, False, "REPLACE DISCARD DISCARD DISCARD"),
-        (True, False, True, "REPLACE DISCARD DISCARD DISCARD"),
-        (True, True, False, "REPLACE REPLACE REPLACE REPLACE"),
-        (True, True, True, "REPLACE REPLACE REPLACE DISCARD"),
+        (False, False, False, "USE USE USE"),
+        (False, False, True, "USE DISCARD DISCARD"),
+        (False, True, False, "USE_AND_WARN USE_AND_WARN USE_AND_WARN"),
+        (False, True, True, "USE_AND_WARN DISCARD DISCARD"),
+        (True, False, False, "REPLACE DISCARD DISCARD"),
+        (True, False, True, "REPLACE DISCARD DISCARD"),
+        (True, True, False, "REPLACE REPLACE REPLACE"),
+        (True, True, True, "REPLACE DISCARD DISCARD"),
     ],
 )
 def test_a_replay_replaces_data_only_with_consent(differs, migrated, loses_values, action_by_cause):

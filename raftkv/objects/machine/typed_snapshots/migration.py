@@ -3,12 +3,14 @@
 The hook gets plain values, as from any snapshot. Each that has a correction is an instance of a subclass which holds it,
 so a value gets its type back wherever the hook moves it. A value that the hook creates keeps its own type.
 
-A hook may take such a scalar for the original. So it equals the original, and arithmetic on its text is refused.
+A hook may take such a scalar for the original. So it equals the original, and arithmetic on its text is refused, as
+is a search for it among an enum's members.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -20,6 +22,7 @@ from msgspec.structs import replace
 from raftkv.objects.machine.definition import MachineBase
 from raftkv.objects.machine.records import Correction, Types
 from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder
+from raftkv.objects.machine.typed_snapshots.member_lookups import MemberLookups
 from raftkv.objects.machine.typed_snapshots.state_parts import keys_by_step, parts_by_step, step_of
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.record_fields import field_names
@@ -30,10 +33,14 @@ class _Scalar:
     """Mixin for a plain scalar that also equals the `original`, such as an enum's member or a UUID."""
 
     original: Any
+    lookups: MemberLookups
 
     def __eq__(self, other: object) -> bool:
         if isinstance(self.original, Enum):  # an IntEnum's member compares by value, even if it has been renumbered
-            return (other is self.original and not isinstance(other, _SCALARS)) or super().__eq__(other)
+            if other is self.original and not isinstance(other, _SCALARS):
+                self.lookups.note_match()
+                return True
+            return super().__eq__(other)
         if isinstance(other, Enum) and type(self.original) in _SCALARS:  # the new class does not name its enum
             other = other.value
         return bool(self.original == other) or super().__eq__(other)
@@ -42,7 +49,8 @@ class _Scalar:
         return not self == other
 
     def __hash__(self) -> int:
-        return super().__hash__()
+        plain = super().__hash__()
+        return self.lookups.choose_hash(self.original, plain) if isinstance(self.original, Enum) else plain
 
 
 class _QuantityText(_Scalar, str):
@@ -86,27 +94,48 @@ _PLAIN: Final[dict[type, type]] = {carrier: kind for kind, carrier in _CARRIERS.
 
 
 def migrate(
-    kind: type[MachineBase], hook: Callable[[dict[str, Any]], object], state: bytes, types: Types
+    kind: type[MachineBase], hook: Callable[[dict[str, Any]], object], state: bytes, types: Types | None
 ) -> tuple[bytes, Types]:
-    """Return the state that `hook` makes of `state`, and its types."""
-    finder = Finder(kind, types)
-    corrector = Corrector(kind, types, migrated=True)
-    result = hook(_attached(msgpack.decode(state), Correction(parts=types.fields), corrector))
-    plain, correction = _detached(result, finder)
-    return msgpack.encode(plain), finder.types(correction)
+    """Return the state that `hook` makes of `state`, and its types.
+
+    Raises:
+        TypeError: The result depends on a search for an enum's value among its members, which misses.
+        Exception: Anything that the hook raises.
+    """
+    stored = types or Types({}, [], [])
+    corrector = Corrector(kind, stored, migrated=True)
+
+    def run(lookups: MemberLookups) -> tuple[bytes, Types]:
+        finder = Finder(kind, types)
+        result = hook(_attached(msgpack.decode(state), Correction(parts=stored.fields), corrector, lookups))
+        plain, correction = _detached(result, finder)
+        return msgpack.encode(plain), finder.types(correction)
+
+    migrated = run(usual := MemberLookups())
+    for site in usual.hashed:
+        probe, other = MemberLookups(site), None
+        with suppress(Exception):  # a lookup by the plain value misses in this run
+            other, _ = run(probe)
+        if probe.matches - usual.matches and other != migrated[0]:
+            raise TypeError(
+                "migrate_state gets an enum's member as its value, which a set or dict of members does not find; "
+                "convert it first, as in Status(value) in {Status.DONE}"
+            )
+    return migrated
 
 
-def _attached(value: Any, correction: Correction | None, corrector: Corrector) -> Any:
+def _attached(value: Any, correction: Correction | None, corrector: Corrector, lookups: MemberLookups) -> Any:
     """Return `value` with each corrected part in a carrier."""
     if correction is None:
         return value
     parts = {
-        step: _attached(part, correction.parts.get(step), corrector) for step, part in parts_by_step(value).items()
+        step: _attached(part, correction.parts.get(step), corrector, lookups)
+        for step, part in parts_by_step(value).items()
     }
     if isinstance(value, dict):
         keys = keys_by_step(value)
         value = {
-            _attached(keys[step], correction.keys.get(step), corrector): parts[step]
+            _attached(keys[step], correction.keys.get(step), corrector, lookups): parts[step]
             for step in correction.order or keys
         }
     elif isinstance(value, list | tuple):
@@ -118,7 +147,7 @@ def _attached(value: Any, correction: Correction | None, corrector: Corrector) -
     original = corrector.corrected_scalar(correction, value) if type(value) in _SCALARS else None
     is_quantity = isinstance(value, str) and isinstance(original, Decimal | timedelta)
     carrier = _QUANTITY_CARRIER(value) if is_quantity else _CARRIERS[type(value)](value)
-    carrier.correction, carrier.original = correction, original
+    carrier.correction, carrier.original, carrier.lookups = correction, original, lookups
     return carrier
 
 

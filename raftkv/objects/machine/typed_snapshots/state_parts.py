@@ -52,13 +52,13 @@ class Place:
 
     Attributes:
         is_typed: Whether a type is declared there.
+        accepts_anything: Whether `Any`, `object` or a bare collection's element is declared there.
     """
 
     def __init__(self, *kinds: inspect.Type) -> None:
         self._kinds = [alternative for kind in kinds for alternative in alternatives(kind)]
-        self.is_typed = bool(kinds) and not any(
-            isinstance(kind, inspect.AnyType | inspect.CustomType) for kind in self._kinds
-        )
+        self.accepts_anything = any(isinstance(kind, inspect.AnyType | inspect.CustomType) for kind in self._kinds)
+        self.is_typed = bool(kinds) and not self.accepts_anything
         self._has_fields = any(hasattr(kind, "fields") or isinstance(kind, inspect.TupleType) for kind in self._kinds)
         self._inner: dict[object, Place] = {}
 
