@@ -98,6 +98,8 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
+    "tests/compat/old/record_pickles.py": "it only writes pickles",
+    "tests/compat/test_pickles.py": "it reads only the recordings in the repository",
     "tests/testing/test_redirect.py": "it passes objects on as a process pool does",
     "tests/objects/process_cells.py": "it reads only what its test has pickled",
     "tests/objects/test_processes.py": "it reads only what it has pickled itself",
