@@ -3,7 +3,7 @@
 #   raftkv init prod --node n1=n1 --node n2=n2 --node n3=n3
 #   sudo chown -R 10001:10001 prod/n1 prod/n2 prod/n3
 #   docker compose build n1 && docker compose up --detach --wait
-#   sudo sed -i '1i initial_cluster_state = "existing"' prod/*/raftkv.toml    # once the cluster has formed
+#   echo CLUSTER_STATE=existing >> .env    # once the cluster has formed
 #
 # See docs/operations/docker.md.
 name: raftkv
@@ -33,6 +33,8 @@ x-listen: &listen
   RAFTKV_CLIENT: 0.0.0.0:7001
   RAFTKV_PEER: 0.0.0.0:7101
   RAFTKV_ADMIN: 0.0.0.0:7201
+  # No container starts without its volume, so the nodes need no `raftkv bootstrap`.
+  RAFTKV_INITIAL_CLUSTER_STATE: ${CLUSTER_STATE:-new}
 
 services:
   n1:

@@ -15,7 +15,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
 from raftkv.text.files import expand_path, tilde_warning
 from raftkv.text.terminal import printable
-from raftkv_cli.commands.node import node_options, settings_from
+from raftkv_cli.commands.node import apply_founding_default, node_options, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import ignored_password
 from raftkv_cli.config.options import Setting, SettingsCommand, as_text, found_in, origin, unknown_variables
@@ -152,6 +152,7 @@ def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:
     that. For a secret, only the path of its file is shown.
     """
     found_in(ctx).raise_problems(also_missing=False)
+    apply_founding_default(ctx)
     rows = [_row(ctx, one) for one in ctx.command.params if isinstance(one, Setting)]
     if as_json:
         print_json(rows)

@@ -25,7 +25,14 @@ from raftkv.server.settings import Address, Tuning, user_fields
 from raftkv.text.files import read_bytes
 from raftkv.text.passwords import read_passphrase
 from raftkv.text.terminal import CONTROLS
-from raftkv_cli.commands.init_files import SHARED_FILES, further_files, holds, outdated_files, settings_left_out
+from raftkv_cli.commands.init_files import (
+    SHARED_FILES,
+    UNFOUNDED_FILE,
+    further_files,
+    holds,
+    outdated_files,
+    settings_left_out,
+)
 from raftkv_cli.commands.init_plan import (
     ADMIN_OFFSET,
     LOOPBACK,
@@ -66,6 +73,7 @@ def _node_settings(
         "peer": node.peer,
         "admin": node.admin,
         "join": join,
+        "initial_cluster_state": "existing" if join is None and len(nodes) > 1 else None,
         **SHARED_FILES,
         "tls_cert": "node.crt",
         "tls_key": "node.key",
@@ -164,8 +172,8 @@ def init(
     """Write the settings and credentials of a secure cluster.
 
     DIR/NAME holds everything that the node NAME needs: raftkv.toml, the cluster secret, the default user's password and
-    its certificates. DIR/client.toml holds the settings for the other commands. No file is ever overwritten. Needs the
-    cryptography package.
+    its certificates. DIR/client.toml holds the settings for the other commands, and DIR/operator.toml those for `raftkv
+    bootstrap`, which founds a cluster of several nodes. No file is ever overwritten. Needs the cryptography package.
 
     \b
     Example:
@@ -190,11 +198,19 @@ def init(
     if join is None:
         ca = authority.create_authority(max(days, authority.CA_DAYS))
         client = {"server": ",".join(str(node.client) for node in nodes), "tls_ca": "ca.crt", **written.common}
+        client["password_file"] = SHARED_FILES["password_file"]
+        operator = (
+            client | SHARED_FILES | {"tls_cert": "operator.crt", "tls_key": "operator.key", "backup_to": backup_to}
+        )
         files = ca.files("ca") | {
             "secret": f"{secrets.token_hex(32)}\n".encode(),
             "password": f"{secrets.token_hex(24)}\n".encode(),
-            "client.toml": _toml("For `raftkv COMMAND --config`.", client | {"password_file": "password"}),
+            "client.toml": _toml("For `raftkv COMMAND --config`.", client),
+            "operator.toml": _toml("For `raftkv bootstrap`. Applications must not get this file.", operator, nodes),
+            **authority.issue(ca, "operator", ["localhost"], days).files("operator"),
         }
+        if len(nodes) > 1:
+            files[UNFOUNDED_FILE] = b"`raftkv bootstrap` deletes this file once it has founded the cluster.\n"
         shared = {name: files[name] for name in SHARED_FILES.values()} | _passphrase_file(backup_key_file)
     else:
         ca, files = authority.load_authority(directory), {}
@@ -232,6 +248,12 @@ def _finish_join(directory: Path, written: Written, nodes: Sequence[PlannedNode]
             write_new_files(path.parent, {path.name: data})
         elif not holds(path, data):
             warnings.append(f"{quoted(path)} differs from the earlier nodes' file of that name, and is not overwritten")
+    warnings += [
+        f'the cluster may refuse these nodes until {quoted(path)} has initial_cluster_state = "existing"'
+        for path, document in written.documents.items()
+        if isinstance(members := document.get("cluster"), dict) and len(members) == 1
+        if document.get("initial_cluster_state") != "existing"
+    ]
     for warning in (*outdated_files(directory, written, shared), *settings_left_out(directory, written), *warnings):
         click.echo(f"warning: {warning}", err=True)
 
@@ -247,6 +269,8 @@ def _print_next_steps(directory: Path, nodes: Sequence[PlannedNode], *, joins: b
             click.echo(f"  raftkv node --config {shell_word(directory / node.name / 'raftkv.toml')}")
         else:
             click.echo(f"  raftkv node --config raftkv.toml   # in {node.name} on {node.client.host}")
+    if not joins and len(nodes) > 1:
+        click.echo(f"Found the cluster, once:\n  raftkv bootstrap --config {shell_word(directory / 'operator.toml')}")
     click.echo(f"Then check the cluster:\n  raftkv status {client}")
     if not joins:
         click.echo(f"Clients need {quoted(directory / 'ca.crt')} and the password in {quoted(directory / 'password')}.")

@@ -105,7 +105,7 @@ spec:
         - name: raftkv
           image: "raftkv:2.0.0"
           envFrom:
-            # Create this once the cluster has formed, with RAFTKV_INITIAL_CLUSTER_STATE=existing.
+            # Create this to give all pods further RAFTKV_* variables.
             - configMapRef: {name: "raftkv", optional: true}
           env:
             - name: POD_NAME

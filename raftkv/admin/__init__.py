@@ -4,6 +4,7 @@
 
     cluster        `Admin`: some nodes of a cluster, and the login for them
     servers        the text that names those nodes, as a list of addresses or a URL
+    bootstrap      founds a cluster, through the peer ports of its empty nodes
     completion     waits for a membership change or a leadership transfer
     member_plan    previews a membership change
     reporter       `Reporter`: receives notes and progress, and spells the commands that messages advise

@@ -32,7 +32,8 @@ def compose_nodes():
     nodes = []
     for name, service in documents("compose.yaml")[0]["services"].items():
         check = [sys.executable if word == "python" else word for word in service["healthcheck"]["test"][1:]]
-        nodes.append((name, name, ENTRYPOINT + CMD, service["environment"], "etc/raftkv", check))
+        variables = {key: re.sub(r"\$\{\w+:-(\w+)\}", r"\1", value) for key, value in service["environment"].items()}
+        nodes.append((name, name, ENTRYPOINT + CMD, variables, "etc/raftkv", check))
     return nodes
 
 

@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import tomllib
 
 import pytest
 from click.testing import CliRunner
@@ -107,8 +108,9 @@ def test_growing_replaces_no_pod():
     """The members are outside the pod template, and the new pods join instead of founding a cluster."""
     three, five = objects(), objects("--set=replicas=5,initialClusterState=existing")
     assert three["StatefulSet"]["spec"]["template"] == five["StatefulSet"]["spec"]["template"]
-    assert five["ConfigMap"]["data"]["RAFTKV_CLUSTER"].endswith(",raftkv-4=raftkv-4.raftkv.default.svc:7101")
-    assert five["ConfigMap"]["data"]["RAFTKV_INITIAL_CLUSTER_STATE"] == "existing"
+    first, grown = (tomllib.loads(one["ConfigMap"]["data"]["raftkv.toml"]) for one in (three, five))
+    assert grown["cluster"]["raftkv-4"] == "raftkv-4.raftkv.default.svc:7101"
+    assert (first["initial_cluster_state"], grown["initial_cluster_state"]) == ("new", "existing")
 
 
 @pytest.mark.parametrize("values", ["replicas=1", "replicas=7,initialClusterState=existing", "join=home"])
@@ -121,6 +123,7 @@ def test_a_node_accepts_the_settings_of_its_pod(values, tmp_path):
     replacements = {
         "$(POD_NAME)": "orders-0",
         "$(POD_NAMESPACE)": "default",
+        "/etc/raftkv-members": os.fspath(tmp_path),
         "/etc/raftkv": os.fspath(tmp_path / "orders"),
         "/var/lib/raftkv": os.fspath(tmp_path),
     }
@@ -130,7 +133,8 @@ def test_a_node_accepts_the_settings_of_its_pod(values, tmp_path):
             text = text.replace(old, new)
         return text
 
-    variables = found["ConfigMap"]["data"] | {one["name"]: local(one.get("value", "")) for one in container["env"]}
+    (tmp_path / "raftkv.toml").write_text(found["ConfigMap"]["data"]["raftkv.toml"])
+    variables = {one["name"]: local(one.get("value", "")) for one in container["env"]}
     shown = CliRunner().invoke(main, ["config", "show", *map(local, container["args"][1:])], env=variables)
     assert shown.exit_code == 0, shown.output
     assert "orders-0.orders.default.svc:7101" in shown.output

@@ -1,4 +1,4 @@
-"""The manual's commands for `initial_cluster_state` and for restoring a backup, on the deployment files' nodes.
+"""The manual's commands for restoring a backup, on the deployment files' nodes.
 
 No supervisor or container engine is involved. The test takes the part of each command that runs on a machine or in a
 container from the manual, and starts and stops the nodes itself.
@@ -6,7 +6,6 @@ container from the manual, and starts and stops the nodes itself.
 
 import re
 import shlex
-import subprocess
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
@@ -45,23 +44,20 @@ def test_the_restore_pods_have_the_volumes_and_the_user_of_the_nodes():
         assert all(mount in node["volumeMounts"] for mount in container["volumeMounts"])
         name = f"{claim['metadata']['name']}-{stateful_set['metadata']['name']}-{number}"
         assert pod["spec"]["volumes"][0]["persistentVolumeClaim"] == {"claimName": name}
-    [source] = node["envFrom"]
-    created = documented(procedure("kubernetes", "Without Helm"), r"create configmap (\S+)")
-    assert created == [source["configMapRef"]["name"]]
 
 
 @pytest.mark.exhaustive
 @NEEDS_NAMESPACES
 @pytest.mark.parametrize(
-    ("describe", "installing", "restoring"),
+    ("describe", "restoring"),
     [
-        (compose_nodes, procedure("docker", "Compose"), procedure("docker", "Restore a backup")),
-        (systemd_nodes, procedure("deploy", "After the first start"), SYSTEMD_RESTORE),
-        (kubernetes_nodes, procedure("kubernetes", "Without Helm"), procedure("kubernetes", "Restoring without Helm")),
+        (compose_nodes, procedure("docker", "Restore a backup")),
+        (systemd_nodes, SYSTEMD_RESTORE),
+        (kubernetes_nodes, procedure("kubernetes", "Restoring without Helm")),
     ],
     ids=["compose", "systemd", "manifest"],
 )
-def test_a_backup_is_restored_as_the_guide_says(describe, installing, restoring):
+def test_a_backup_is_restored_as_the_guide_says(describe, restoring):
     """The emptied nodes found no cluster while they wait, and then join the restored one with unchanged commands."""
     names, hosts, commands, environments, settings, checks = zip(*describe(), strict=True)
     restore = ["raftkv", *documented(restoring, r"(backup restore .*)")]
@@ -85,13 +81,10 @@ def test_a_backup_is_restored_as_the_guide_says(describe, installing, restoring)
             wait_until(f"{names[number]} to be healthy", lambda: run(number, checks[number]) == 0, 90)
 
         processes = [start(number, commands[number]) for number in range(3)]
+        if describe is not compose_nodes:
+            assert run(0, ["raftkv", "bootstrap", "--config", f"/{settings[0]}/raftkv.toml", "--again"]) == 0
         wait_until_healthy(0)
-        if describe is kubernetes_nodes:
-            added.update([documented(installing, r"--from-literal=(RAFTKV_\S+)")[0].split("=")])
-        else:
-            for number in range(3):
-                file = directory / str(number) / settings[number] / "raftkv.toml"
-                subprocess.run([*documented(installing, r"(sed -i '.*')"), file], check=True)
+        added["RAFTKV_INITIAL_CLUSTER_STATE"] = "existing"
         assert client(0, "set", "before", "1") == 0
         assert client(0, "backup", "create", restore[3]) == 0
         assert client(0, "set", "after", "1") == 0

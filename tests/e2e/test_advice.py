@@ -131,7 +131,8 @@ def test_a_standby_that_recovers_alone_is_found(deployment):
     printed = run("init", root, "--node", f"n2={HOST}:{second}", "--join", f"{HOST}:{first + 100}").output
     settings = (root / "client.toml").read_text()
     (root / "client.toml").write_text(re.sub("server = .*", re.search("server = .*", printed)[0], settings))
-    nodes = [deployment.start("n1"), deployment.start("n2", "--standby")]
+    nodes = [deployment.start("n1", "--initial-cluster-state", "existing"), deployment.start("n2", "--standby")]
+    assert run("bootstrap", "--config", root / "operator.toml", "--again").exit_code == 0
     wait_until("a write", lambda: run("set", "key", "kept", *deployment.client).exit_code == 0)
     at_standby = (*deployment.client, "--server", f"{HOST}:{second}")
     wait_until("the standby", lambda: "kept" in run("get", "key", *at_standby).output)

@@ -17,7 +17,7 @@ def check(change, voters="a", standbys="", *, founders="a", reporting=None, is_e
     members = tuple(Member(name, 1, f"{name}:1") for name in sorted(voters + standbys))
     view = View(Configuration(members, tuple(voters), learners=tuple(standbys), standbys=tuple(standbys)))
     reports = {
-        name: Health((), 0, 0, False, founders=tuple(founders) if name == founders[-1:] else ())
+        name: Health((), 0, 0, False, "", founders=tuple(founders) if name == founders[-1:] else ())
         for name in reporting or voters
     }
     check_change(view, change, reports, is_ephemeral=is_ephemeral, diskless=set(view.nodes) - set(founders))

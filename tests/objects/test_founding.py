@@ -41,8 +41,9 @@ def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site)
 
 @pytest.mark.long
 def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
-    with site.node(grows=True):
+    with site.node(grows=True) as founder:
         site.node("n2", join=site.peers["n1"], standby=True).start()
+        eventually(lambda: founder.status().node("n2").applied)
     assert not (site.root / "n1" / FOUND_ONCE_PATH).exists()
     peer, client = site.peers["n1"], site.peers["n3"]
     with capture_logs() as logs:

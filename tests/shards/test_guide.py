@@ -114,6 +114,7 @@ def test_a_secure_cluster_grows_to_three_groups_under_writes_and_is_restored(tmp
         for path in Path("prod").glob("n*/raftkv.toml"):
             path.write_text(f'backup_to = "{tmp_path / "backups"}"\nbackup_every_ms = 5000\n{path.read_text()}')
         site.start(1, 2, 3)
+        site.run("raftkv bootstrap --config prod/operator.toml")
         site.await_voters((1, 2, 3))
         expected, stop = {f"order:{number}": "x" * 100 for number in range(1000)}, threading.Event()
         with site.connect() as client, ThreadPoolExecutor() as pool:

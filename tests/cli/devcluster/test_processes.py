@@ -55,7 +55,9 @@ def test_every_node_gets_the_same_initial_members(tmp_path: Path) -> None:
     specs = plan(tmp_path, Ports.from_base(7001, 2), ("--log-level", "debug"))
     for spec in specs:
         line = shlex.join(spec.command(specs))
-        assert "--cluster n1=127.0.0.1:7101,n2=127.0.0.1:7102 --log-level debug" in line
+        assert (
+            "--cluster n1=127.0.0.1:7101,n2=127.0.0.1:7102 --initial-cluster-state existing --log-level debug" in line
+        )
         assert f"--name {spec.name} --data-dir {tmp_path / spec.name} " in line
 
 

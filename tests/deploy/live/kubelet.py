@@ -139,6 +139,7 @@ class Pod(threading.Thread):
         for second in itertools.count():
             if self.deleted.wait(1):
                 return
+            self._update_config_maps()
             if process.poll() is not None:
                 self._kubelet.failures.append(f"{self.name} exited with {process.returncode}")
                 return
@@ -179,6 +180,7 @@ class Pod(threading.Thread):
     def _command(self):
         container, user, variables = self._container, self._spec["securityContext"], self._variables()
         volumes = {volume["name"]: self._volume(volume) for volume in self._spec["volumes"]}
+        self._update_config_maps()
         return [
             *f"podman run --rm --name {self.name} --hostname {self.name} --network ns:/run/netns/{self._network}".split(),
             *f"--user {user['runAsUser']}:{user['runAsGroup']} --cap-drop ALL --security-opt no-new-privileges".split(),
@@ -221,3 +223,14 @@ class Pod(threading.Thread):
             (path / name).chmod(volume["secret"]["defaultMode"])
             os.chown(path / name, 0, self._spec["securityContext"]["fsGroup"])
         return path
+
+    def _update_config_maps(self):
+        """Like a kubelet, replace the files of a mounted ConfigMap while the container runs."""
+        for volume in (one for one in self._spec["volumes"] if "configMap" in one):
+            directory = self._sandbox.directory / self._network / volume["name"]
+            data = self._api("GET", f"{SPACE}/configmaps/{volume['configMap']['name']}").get("data", {})
+            for name, text in data.items():
+                if not (directory / name).exists() or (directory / name).read_text() != text:
+                    (directory / ".new").write_text(text)
+                    (directory / ".new").chmod(0o644)
+                    (directory / ".new").replace(directory / name)

@@ -72,9 +72,7 @@ def install(sandbox, bucket):
         machine.run(f"cp -r prod/{machine.name} /etc/raftkv")  # the machines have no sshd for the guide's scp
         machine.run(step("systemd", "Install the service", "useradd"))
         machine.run(step("deploy", "Deploy", "systemctl start"))
-    sandbox.run(step("deploy", "After the first start", "initial_cluster_state"))
-    for machine in machines:
-        machine.run(f"cp prod/{machine.name}/raftkv.toml /etc/raftkv/")
+    sandbox.run(step("deploy", "Deploy", "raftkv bootstrap"))
     return machines
 
 

@@ -7,6 +7,7 @@
   {{- fail "the cluster has formed, so add --set initialClusterState=existing to change replicas" }}
 {{- end }}
 # How a pod without data finds its cluster. This is outside the pod template, so that changing it replaces no pod.
+# It is a file, because a running node reads that again: the cluster grows only once its nodes have seen "existing".
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,16 +15,16 @@ metadata:
   labels:
     {{- include "raftkv.label" . | nindent 4 }}
 data:
-  {{- if and .Values.join $isNew }}
-  RAFTKV_JOIN: {{ printf "%s-0.%s.%s.svc:7101" .Values.join .Values.join .Release.Namespace }}
-  RAFTKV_STANDBY: "true"
-  {{- else }}
-  {{- $members := list }}
-  {{- range until (int .Values.replicas) }}
-    {{- $members = append $members (printf "%s-%d=%s-%d.%s.%s.svc:7101" $name . $name . $name $.Release.Namespace) }}
-  {{- end }}
-  RAFTKV_CLUSTER: {{ join "," $members }}
-  RAFTKV_INITIAL_CLUSTER_STATE: {{ .Values.initialClusterState }}
-  {{- end }}
+  raftkv.toml: |
+    {{- if and .Values.join $isNew }}
+    join = {{ printf "%s-0.%s.%s.svc:7101" .Values.join .Values.join .Release.Namespace | quote }}
+    standby = true
+    {{- else }}
+    initial_cluster_state = {{ .Values.initialClusterState | quote }}
+    [cluster]
+    {{- range until (int .Values.replicas) }}
+    {{ printf "%s-%d" $name . | quote }} = {{ printf "%s-%d.%s.%s.svc:7101" $name . $name $.Release.Namespace | quote }}
+    {{- end }}
+    {{- end }}
 {{- end }}
 {{- end }}

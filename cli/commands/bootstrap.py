@@ -1,0 +1,120 @@
+"""`raftkv bootstrap`: found a cluster of servers, once.
+
+After a total loss, empty nodes cannot distinguish a retry from a first run. So this command keeps the evidence: a file
+beside the operator's settings, and the backups.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import click
+
+from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
+from raftkv.server.settings import Address
+from raftkv.text.passwords import read_secret
+from raftkv_cli.commands.init_files import UNFOUNDED_FILE
+from raftkv_cli.commands.node import node_options
+from raftkv_cli.config.file import config_option
+from raftkv_cli.config.options import found_in
+from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.output import print_line
+from raftkv_cli.reporter import TerminalReporter
+
+_ADVICE = "If the nodes should have data, mount their volumes or restore a backup. To found a new, empty cluster, give --again"
+
+
+@click.command()
+@config_option
+@node_options(per_node=True, only=("cluster", "secret", "tls_cert", "tls_key", "tls_ca", "backup_to"))
+@click.option("--again", is_flag=True, help="Found a new, empty cluster, although these nodes may have had one.")
+@click.option(
+    "--timeout",
+    type=Seconds(0, 86_400, min_open=True),
+    default=60,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for all nodes to answer, and then for their leader.",
+)
+@click.pass_context
+def bootstrap(
+    ctx: click.Context,
+    /,
+    cluster: dict[str, Address] | None,
+    secret_file: Path | None,
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    tls_ca: Path | None,
+    backup_to: str | None,
+    again: bool,
+    timeout: float,
+) -> None:
+    """Found a new cluster from its empty nodes.
+
+    Run it once, after starting the nodes. It waits until all answer on their peer ports, and returns when the cluster
+    serves. If a node has data, it changes nothing, and exits with 0 if that cluster serves. Never put it into a hook or
+    a unit: nodes that have lost their volumes are empty too.
+
+    `raftkv init` writes the file unfounded beside operator.toml, and this command deletes it. It needs --again if that
+    file is missing beside its --config, or if --backup-to holds a backup.
+
+    \b
+    Examples:
+      raftkv bootstrap --config prod/operator.toml
+      raftkv bootstrap --cluster n1=10.0.0.1:7101,n2=10.0.0.2:7101,n3=10.0.0.3:7101 --secret-file secret
+    """
+    # Imported here so that the other commands start without loading the server.
+    from raftkv.admin.bootstrap import Bootstrap
+    from raftkv.server.tls import NodeTls
+
+    if cluster is None:
+        raise InvalidSettings("give --config with the file operator.toml from `raftkv init`, or --cluster")
+    tls = None
+    if tls_cert and tls_key and tls_ca:
+        tls = NodeTls(tls_cert, tls_key, tls_ca, hosts={})
+    elif tls_cert or tls_key or tls_ca:
+        raise InvalidSettings("the peer ports need all of --tls-cert, --tls-key and --tls-ca, or none")
+    secret = b"" if secret_file is None else read_secret(secret_file, what="--secret-file")
+    file, reporter = found_in(ctx).file, TerminalReporter()
+    marker = None if file is None else file.with_name(UNFOUNDED_FILE)
+
+    def confirm() -> None:
+        if not again:
+            _check_marker(marker)
+            _check_backups(backup_to, reporter)
+
+    has_founded = asyncio.run(Bootstrap(cluster, secret, tls, reporter).run(timeout, confirm))
+    if marker is not None and marker.exists():
+        marker.unlink()
+    print_line(f"founded the cluster of {', '.join(cluster)}" if has_founded else "the cluster exists and serves")
+
+
+def _check_marker(marker: Path | None) -> None:
+    from raftkv.server.startup.preflight import why_unwritable
+
+    if marker is None:
+        return
+    if not marker.exists():
+        raise InvalidRequest(f"all nodes are empty, but {marker} is missing, so they have had a cluster. {_ADVICE}")
+    if problem := why_unwritable(marker.parent):
+        raise InvalidRequest(f"no cluster was founded, because {marker} could not be deleted afterwards: {problem}")
+
+
+def _check_backups(backup_to: str | None, reporter: TerminalReporter) -> None:
+    """The operator's machine may have no access to the store, so a failure is only a warning."""
+    from raftkv.backup.location import reported
+    from raftkv.continuous.catalog import short_id
+    from raftkv_cli.backups.location import open_location
+
+    if backup_to is None:
+        return
+    try:
+        location = open_location(backup_to, "backup_to", reporter.warn)
+        with reported(location, "list"):
+            has_backup = any(map(short_id, location.names()))
+    except (BackupError, InvalidSettings) as error:
+        reporter.warn(f"cannot check that backup_to holds no backup of an earlier cluster: {error}")
+        return
+    if has_backup:
+        raise InvalidRequest(f"all nodes are empty, but {location} holds a backup. {_ADVICE}")

@@ -1,0 +1,125 @@
+"""Founds a cluster whose empty nodes wait for that; see `raftkv.server.startup.existing_cluster`.
+
+It only releases the ordinary founding, in each node's memory. That still needs all the nodes empty and with the same
+list, so concurrent and interrupted runs are harmless. Unlike the rest of this package, it uses the peer ports.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftkv.admin.reporter import SILENT, Reporter
+from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
+from raftkv.errors import InvalidRequest, ProtocolError, Unavailable, Uncertain
+from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.server.settings import Address
+from raftkv.server.startup.join import BOOTSTRAP, INQUIRY_SECONDS, OBSERVER, HandshakeRefused, members_of, shake_hands
+from raftkv.server.tls import NodeTls
+from raftkv.server.tls_stream import TlsError
+from raftkv.storage.identity import cluster_id
+
+_POLL_SECONDS: Final = 0.2
+_ELECTION_SECONDS: Final = 10.0
+"""How long nodes with data may take to elect a leader, as they do just after their start or another run."""
+
+_Answers = dict[str, Hello | str]
+"""By name, each node's `Hello`, or why it has sent none."""
+
+
+class Bootstrap:
+    """One attempt to found the cluster whose initial members have the peer addresses `cluster`."""
+
+    def __init__(
+        self, cluster: Mapping[str, Address], secret: bytes, tls: NodeTls | None, reporter: Reporter = SILENT
+    ) -> None:
+        self._cluster = cluster
+        self._secret = secret
+        self._tls = tls
+        self._reporter = reporter
+
+    async def run(self, timeout_s: float, confirm: Callable[[], None] = lambda: None) -> bool:
+        """Return once the cluster has a leader: True if this run has founded it, and False if it had data before.
+
+        Args:
+            timeout_s: how long to wait for all nodes to answer, and then for the leader.
+            confirm: called once all nodes have answered empty. It raises to keep them from founding.
+
+        Raises:
+            InvalidRequest: a node refuses the credentials, or has another name or list. Nothing was changed.
+            Unavailable: a node does not answer, or has data but no leader. Nothing was changed.
+            Uncertain: the nodes were released, and have not elected a leader in time.
+        """
+        answers = await self._ask_until(OBSERVER, timeout_s, lambda found: _holders(found) or not _silent(found))
+        if holders := _holders(answers):
+            if not _has_leader(await self._ask_until(OBSERVER, min(timeout_s, _ELECTION_SECONDS), _has_leader)):
+                raise Unavailable(
+                    f"{holders[0]} has data, so no cluster was founded, but its cluster has no leader. Start the other "
+                    "nodes with their volumes; `raftkv doctor` names the next step"
+                )
+            return False
+        if silent := _silent(answers):
+            raise Unavailable(f"no cluster was founded: not all nodes have answered in {timeout_s:g} s ({silent})")
+        self._check_lists(answers)
+        confirm()
+        if not _has_leader(answers := await self._ask_until(BOOTSTRAP, timeout_s, _has_leader)):
+            cause = _silent(answers) or "their logs say what they wait for"
+            raise Uncertain(f"the nodes may found the cluster, but have no leader after {timeout_s:g} s ({cause})")
+        return True
+
+    def _check_lists(self, answers: _Answers) -> None:
+        members = members_of(self._cluster)
+        hellos = [answer for answer in answers.values() if isinstance(answer, Hello)]
+        for hello in hellos:
+            has_drawn_id = len(members) == 1 and hello.incarnation  # a sole founder's id is random once it is released
+            if hello.cluster_id != cluster_id(hellos[0].cluster_name, members) and not has_drawn_id:
+                raise InvalidRequest(
+                    f"no cluster was founded: {hello.node} has other initial members or another cluster name; give "
+                    "all nodes and this command the same setting cluster, and all nodes the same cluster_name"
+                )
+
+    async def _ask_until(self, as_name: str, timeout_s: float, is_done: Callable[[_Answers], object]) -> _Answers:
+        loop, reported = asyncio.get_running_loop(), ""
+        began_s = loop.time()
+        while True:
+            found = await asyncio.gather(*(self._ask(name, as_name) for name in self._cluster))
+            answers, waited_s = dict(zip(self._cluster, found, strict=True)), loop.time() - began_s
+            if is_done(answers) or waited_s >= timeout_s:
+                return answers
+            if waited_s >= INQUIRY_SECONDS and (silent := _silent(answers)) not in ("", reported):
+                reported = silent
+                self._reporter.notice(f"waiting for {silent}")
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def _ask(self, name: str, as_name: str) -> Hello | str:
+        address = self._cluster[name]
+        own = Hello(PROTOCOL_VERSION, b"", as_name, 0, 0, 0, "", "", secrets.token_bytes(NONCE_BYTES))
+        handshake = Handshake(replace(own, machine_version=MACHINE_VERSION), self._secret, "", lambda hello: None)
+        try:
+            async with asyncio.timeout(INQUIRY_SECONDS):
+                hello = await shake_hands(handshake, self._tls, address)
+        except (OSError, ProtocolError) as error:
+            if as_name == OBSERVER and isinstance(error, HandshakeRefused | TlsError):
+                raise InvalidRequest(
+                    f"no cluster was founded: cannot connect to {name} at {address}: {error}"
+                ) from error
+            return str(error) or f"no answer at {address}: is that the peer port of a node?"
+        if as_name == OBSERVER and hello.node != name:
+            raise InvalidRequest(f"no cluster was founded: {hello.node} answers at {address}, the address of {name}")
+        return hello
+
+
+def _holders(answers: _Answers) -> list[str]:
+    return [name for name, answer in answers.items() if isinstance(answer, Hello) and answer.side.knows_cluster]
+
+
+def _has_leader(answers: _Answers) -> bool:
+    return any(isinstance(answer, Hello) and answer.has_leader for answer in answers.values())
+
+
+def _silent(answers: _Answers) -> str:
+    return "; ".join(f"{name}: {answer}" for name, answer in answers.items() if isinstance(answer, str))

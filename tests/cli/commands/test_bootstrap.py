@@ -1,0 +1,139 @@
+"""Servers found a cluster only on `raftkv bootstrap`, and only once."""
+
+import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+from click.testing import CliRunner
+
+from raftkv import Node
+from raftkv.net.loopback import HOST
+from raftkv_cli.main import main
+from tests.objects.sites import SECRET, eventually, serves, site_at
+from tests.ports import free_base
+
+
+def run(*words):
+    return CliRunner().invoke(main, [str(word) for word in words])
+
+
+def start_waiting(node, pool):
+    """Start a node whose `start` returns only once it has found or founded its cluster."""
+    started = pool.submit(node.start)
+    eventually(lambda: node._run and node._run._server.awaits_initial_members)
+    return started
+
+
+class Deployment:
+    """Two nodes from `raftkv init`, in this process."""
+
+    def __init__(self, root, stack):
+        self.root, self._stack, base = root, stack, free_base()
+        self._pool = stack.enter_context(ThreadPoolExecutor())
+        nodes = f"n1={HOST}:{base}", f"n2={HOST}:{base + 1}"
+        assert "raftkv bootstrap" in run("init", root, "--node", *nodes, "--backup-to", root / "backups").output
+
+    def start(self, *names):
+        nodes = [Node(config=self.root / name / "raftkv.toml", election_timeout_ms=200) for name in names]
+        for node in nodes:
+            self._stack.callback(node.close)
+            self._pool.submit(node.start)
+        return nodes
+
+    def bootstrap(self, *options):
+        return run("bootstrap", "--config", self.root / "operator.toml", *options)
+
+    def found(self):
+        nodes = self.start("n1", "n2")
+        assert self.bootstrap().stdout.startswith("founded")
+        eventually(lambda: all(map(serves, nodes)))
+        return nodes
+
+    def wipe(self, nodes):
+        for node in nodes:
+            node.close()
+            shutil.rmtree(self.root / node.name / "data")
+
+
+@pytest.fixture
+def deployment(tmp_path, own_logging):
+    with ExitStack() as stack:
+        yield Deployment(tmp_path, stack)
+
+
+@pytest.fixture
+def site(tmp_path, own_logging):
+    (tmp_path / "secret").write_bytes(SECRET)
+    with ThreadPoolExecutor() as pool, site_at(tmp_path) as made:
+        made.pool = pool
+        yield made
+
+
+@pytest.mark.long
+def test_a_second_run_changes_nothing_and_after_a_total_loss_needs_again(deployment):
+    nodes = deployment.found()
+    assert (deployment.bootstrap().exit_code, (deployment.root / "unfounded").exists()) == (0, False)
+    deployment.wipe(nodes)
+    nodes = deployment.start("n1", "n2")
+    refused = deployment.bootstrap()
+    assert (refused.exit_code, "unfounded is missing" in refused.stderr) == (1, True)
+    assert not list(deployment.root.glob("n*/data/identity*"))
+    assert deployment.bootstrap("--again").exit_code == 0
+    eventually(lambda: all(map(serves, nodes)))
+
+
+@pytest.mark.long
+def test_a_backup_shows_that_the_cluster_was_founded_before(deployment):
+    (deployment.root / "backups" / "raftkv-log-01234567-89abcdef").mkdir(parents=True)
+    deployment.start("n1", "n2")
+    refused = deployment.bootstrap()
+    assert (refused.exit_code, "holds a backup" in refused.stderr) == (1, True)
+    assert (deployment.root / "unfounded").exists()
+
+
+@pytest.mark.long
+def test_no_node_is_released_while_one_is_down_or_has_data(deployment):
+    one, two = deployment.found()
+    one.close()
+    deployment.wipe([two])
+    deployment.start("n2")
+    silent = deployment.bootstrap("--again", "--timeout", 1)
+    assert (silent.exit_code, "not all nodes have answered" in silent.stderr) == (1, True)
+    assert not list(deployment.root.glob("n2/data/identity*"))
+    deployment.start("n1")
+    eventually(lambda: list(deployment.root.glob("n2/data/identity*")))
+    leaderless = deployment.bootstrap("--again", "--timeout", 1)
+    assert (leaderless.exit_code, "n1 has data" in leaderless.stderr) == (1, True)
+
+
+@pytest.mark.long
+def test_only_the_secret_and_the_nodes_own_list_release_it(site):
+    node = site.node(initial_cluster_state="existing")
+    started = start_waiting(node, site.pool)
+    assert "raftkv bootstrap" in node._run._server.check_ready().reason
+    own, secret = f"n1={site.peers['n1']}", ("--secret-file", site.root / "secret")
+    for options, cause in (
+        ((own,), "same cluster secret"),
+        ((own.replace("n1", "n2"), *secret), "n1 answers"),
+        ((own.replace(HOST, "localhost"), *secret), "other initial members"),
+    ):
+        refused = run("bootstrap", "--cluster", *options)
+        assert (refused.exit_code, cause in refused.stderr, started.done()) == (1, True, False)
+    assert run("bootstrap", "--cluster", own, *secret).exit_code == 0
+    assert serves(started.result())
+
+
+@pytest.mark.parametrize(
+    ("options", "state"),
+    [
+        ("--cluster n1=10.0.0.1:1,n2=10.0.0.2:1", "existing"),
+        ("--cluster n1=10.0.0.1:1,n2=10.0.0.2:1 --initial-cluster-state new", "new"),
+        ("--cluster n1=10.0.0.1:1", "new"),
+        ("--cluster n1=127.0.0.1:1,n2=localhost:2", "new"),
+    ],
+)
+def test_only_several_servers_at_network_addresses_wait_by_default(options, state):
+    rows = json.loads(run("config", "show", "--json", *options.split()).stdout)
+    assert [row["value"] for row in rows if row["setting"] == "initial_cluster_state"] == [state]
