@@ -6,11 +6,12 @@ of all voters beside newer standbys, so one voter always keeps the newest writes
 """
 
 import json
+import re
 import signal
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.automation import repair, rules
+from tests.automation import advice, repair, rules
 from tests.automation.hosts import Copy
 from tests.automation.rivals import Rival, is_dialed, majority_without
 
@@ -72,12 +73,24 @@ def put_back(fleet, host, saved):
             _put_back_beside(fleet, host, saved, majority, was_only_voter)
     elif is_own and shown["last"] == _show(fleet, host.directory).get("last"):
         _start_copy(host, saved, _record_of(fleet, host, saved, host.copy.committed))  # a move to a new disk
+        if was_only_voter:
+            _trust_sole_voter(fleet, host)
     elif not was_only_voter and _has_current_voter_besides(fleet, host):
         _start_copy(host, saved, _record_of(fleet, host, saved, saved.committed))
     elif was_only_voter and is_own and saved.keys and _is_only_host(fleet, host):
         _start_copy(host, saved, _record_of(fleet, host, saved, saved.committed))
+        _trust_sole_voter(fleet, host)
         fleet.saved.clear()  # the later ones are of another history
         fleet.go_back(host, saved.keys)
+
+
+def _trust_sole_voter(fleet, host):
+    """Override the alarm of a sole voter's copy, if it waits for later members. The operator knows that there are none."""
+    fleet.wait(lambda: host.status or not host.process)
+    host.read_log()
+    if found := re.search(advice.SOLE_COPY, "\n".join(host.warnings)):
+        host.stop()
+        host.start(trust_copy=found[1])
 
 
 def restore(fleet, host, saved):

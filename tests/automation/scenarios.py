@@ -10,8 +10,8 @@ SCENARIOS = {
     "start n2; until voter n2; repair; close n2; settle; repair",
     "wiped-node-is-removed-before-it-asks-the-leader": f"{_THREE}; found n1 n2 n3; lead n2; join n3; wipe n3; start n3; "
     "until not_admitted n3; member remove n3; until stopped n3",
-    "founder-and-joiner-are-wiped": f"{_GROWN}; kill n3; wipe n1 n2; start n1 n2; until following n2; start n3; "
-    "until refused n3; settle; repair",
+    "founder-and-joiner-are-wiped": f"{_GROWN}; kill n3; wipe n1 n2; start n1 n2; until refused n1; start n3; "
+    "settle; repair",
     # A surviving leader keeps its role for a moment, and only the reports of nodes without a leader are checked.
     "majority-is-wiped": f"{_THREE}; found n1 n2 n3; lead n2; wipe n2 n3; start n2 n3; settle; repair",
     "only-a-standby-has-data": f"{_THREE}; found n1 n2; standby n3; start n3; until standby n3; write; wipe n1 n2; "

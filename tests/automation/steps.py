@@ -8,6 +8,7 @@ import signal
 from contextlib import closing
 from typing import NamedTuple
 
+from raftkv.storage.disk import FOUND_ONCE_PATH
 from tests.automation import commands, copies, rules
 from tests.automation.fleet import Fleet
 from tests.automation.hosts import Host, SyncObjHost
@@ -15,6 +16,7 @@ from tests.automation.network import Loopback
 from tests.automation.repair import repair
 from tests.automation.rivals import Rival, majority_without
 from tests.automation.shell import Shell
+from tests.growth import growing
 from tests.waiting import DEADLINE_SECONDS
 
 GLANCE_SECONDS = 3
@@ -91,7 +93,13 @@ class Operator:
     # Processes and directories.
 
     def found(self, *hosts):
+        """Found a cluster. If other hosts may join it, give the initial members the settings for that at once."""
         self.render(*hosts)
+        for host in filter(self._fleet.is_tested, hosts):
+            if host.has_disk and "syncobj" not in host.traits:
+                self._fleet.shell.record(f"mkdir -p {host.directory}; touch {host.directory / FOUND_ONCE_PATH}")
+                existing = growing(host.directory)
+                host.settings |= existing if len(hosts) < len(self._fleet.hosts) else {}
         self.start(*hosts)
         self._fleet.adopt(hosts[0])
         assert self._fleet.wait(lambda: self._fleet.is_healthy() and self._fleet.write(), DEADLINE_SECONDS)

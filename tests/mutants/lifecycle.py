@@ -15,14 +15,12 @@ from raftkv.membership.leaving import Leaving
 from raftkv.node.assembly import NodeAssembly
 from raftkv.node.shutdown import GracefulShutdown
 from raftkv.router.frontend.front_end import FrontEnd
-from raftkv.server.peer_link import Link
 from raftkv.sim.checkers.leaving import LeavingChecker
 from tests.membership import test_attendance as attendance
 from tests.membership import test_temporary_members as temporary
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.server import test_peer_link as links
 from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS, VISITORS
 
 AT_MINIMUM = replace(AUTO_REMOVAL, nodes=3, spares=3)
@@ -158,13 +156,6 @@ def a_record_of_any_incarnation_counts(patch: pytest.MonkeyPatch) -> None:
 def a_pause_of_the_leader_counts_as_silence(patch: pytest.MonkeyPatch) -> None:
     """No gap between two evaluations is too long to count."""
     patch.setattr("raftkv.membership.attendance.MISSING_MS", 1 << 40)
-
-
-@plant("founder-is-dialed", by=Checks((links.test_a_dormant_member_is_dialed_while_a_new_node_at_its_address_listens,)))
-def a_slow_dial_adds_to_the_longest_pause(patch: pytest.MonkeyPatch) -> None:
-    """The time that a dial took to fail is not deducted."""
-    longest = Link._longest_pause_s
-    patch.setattr(Link, "_longest_pause_s", lambda self, dial_s: longest(self, 0))
 
 
 @plant("founder-is-dialed", by=Checks((attendance.test_a_member_that_may_rely_on_being_dialed_is_never_dormant,)))

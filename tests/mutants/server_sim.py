@@ -1,4 +1,4 @@
-"""Mutants that the server's simulation finds. The first four were faults of 0.10.0 and 0.11.0."""
+"""Mutants that the server's simulation finds."""
 
 import functools
 import os
@@ -6,19 +6,23 @@ import re
 import subprocess
 import sys
 from dataclasses import dataclass
+from unittest import mock
 
 from msgspec.structs import replace
 
-from raftkv.codec import meeting
+from raftkv.admin import bootstrap
+from raftkv.errors import InvalidSettings
+from raftkv.membership import founders
 from raftkv.membership.join import JoinProtocol
+from raftkv.node import assembly
 from raftkv.raft.node import Raft
 from raftkv.raft.old_copy import OldCopy
 from raftkv.recovery import force_new_cluster, old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.router import connection
 from raftkv.router.consistency import Freshness, Level
-from raftkv.server import peer_link, peer_transport, server, topology
-from raftkv.server.startup import data_directory, founding, restore_guard
+from raftkv.server import peer_transport, server, topology, wiring
+from raftkv.server.startup import data_directory, existing_cluster, founding, restore_guard
 from raftkv.storage import start_record
 from tests.automation import rules
 from tests.mutants.mutant import Finding, Simulations
@@ -75,34 +79,101 @@ def plant_in_servers(rule, scenario, *, finds=rules.SPARES_MAJORITY, pattern="")
     return register
 
 
-def _dial_dormant_members_every_two_seconds(patch):
-    longest_pause_s = peer_link.Link._longest_pause_s
+@plant_in_servers("existing-cluster", "servers-return-empty", pattern="say that the cluster exists")
+def servers_found_without_bootstrap(patch):
+    """Empty servers found their cluster as soon as none of them finds a member with data."""
+    init = existing_cluster._WaitingHost.__init__
 
-    def seldom(link, dial_s):
-        is_initial = link.hello is not None and link.hello.is_initial_member
-        backs_off = link._network.may_back_off(link.node) and link.incoming is None and not is_initial
-        return 2.0 if backs_off else longest_pause_s(link, dial_s)
+    def released(host, settings):
+        init(host, settings)
+        host.is_released = True
 
-    patch.setattr(peer_link.Link, "_longest_pause_s", seldom)
-
-
-@plant_in_servers("founder-is-dialed", "dead-standby-returns-empty", pattern=_SECOND_CLUSTER)
-def a_wiped_standby_is_dialed_too_late(patch):
-    """A stopped standby is dialed less often than an empty node listens, so it can found a second cluster."""
-    _dial_dormant_members_every_two_seconds(patch)
+    patch.setattr(existing_cluster._WaitingHost, "__init__", released)
+    patch.setattr(existing_cluster, "_wait", _without_event(existing_cluster._wait))
 
 
-@plant_in_servers("restore-asks", "backup-is-restored-on-a-dead-standby", pattern="serves a restored backup")
-def a_backup_on_a_standbys_machine_is_dialed_too_late(patch):
-    """A stopped standby is dialed less often than a restored backup listens, so that serves beside the original."""
-    _dial_dormant_members_every_two_seconds(patch)
+def _without_event(wait):
+    return lambda settings, host, stop, events, report: wait(settings, host, stop, mock.Mock(), report)
+
+
+@plant_in_servers("existing-cluster", "install-script-runs-again", pattern="after `raftkv bootstrap`")
+def bootstrap_does_not_wait_for_every_node(patch):
+    """A node that does not answer counts as empty, although it may have the data."""
+    patch.setattr(bootstrap, "_silent", lambda answers: "")
+
+
+@plant_in_servers("founding-list", "founder-returns-empty-while-a-later-voter-is-down", pattern="on its disk")
+def a_disk_joins_outside_the_founding_list(patch):
+    """The leader counts only the votes of unlisted nodes."""
+    left_behind = founders.left_behind
+    patch.setattr(founders, "left_behind", lambda listed, configuration, disks: left_behind(listed, configuration, ()))
+
+
+@plant_in_servers("founding-list", "founder-is-cut-off-from-ephemeral-voters", pattern="are a majority")
+def ephemeral_nodes_outvote_the_founding_list(patch):
+    """The leader counts only the disks of unlisted nodes."""
+    patch.setattr(founders, "left_behind", lambda listed, configuration, disks: set(disks) - set(listed))
+
+
+@plant_in_servers(rules.RECOVERS, "ephemeral-founder-is-joined", finds=rules.RECOVERS, pattern="is ephemeral")
+def an_ephemeral_founder_binds_its_cluster(patch):
+    """It states its list, although it needs those settings at every start."""
+    for module in (server, wiring):
+        patch.setattr(module, "founders_of", founding._founding_list)
+
+
+@plant_in_servers(rules.KEEPS_RUNNING, "founder-restarts-with-outgrown-settings", finds=rules.KEEPS_RUNNING)
+def outgrown_settings_stop_a_node_with_data(patch):
+    """It refuses to start, which protects nothing."""
+    outgrown = assembly.NodeAssembly.outgrown
+
+    def refusing(node):
+        if reason := outgrown(node):
+            raise InvalidSettings(reason)
+        return ""
+
+    patch.setattr(assembly.NodeAssembly, "outgrown", refusing)
+
+
+@plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-starts-alone", pattern="let the cluster grow")
+def a_copy_of_the_only_voter_leads_whatever_its_settings(patch):
+    """It elects itself, although voters may have been added since the copy was made."""
+    patch.setattr(OldCopy, "_may_have_grown", False)
+
+
+@plant_in_servers("old-copy-mark", "trust-code-works-again", finds=rules.MARKS_COPY, pattern="an earlier start")
+def restored_keeps_an_earlier_alarm(patch):
+    """A snapshot from a wait is trusted with the code of that wait."""
+    open_guard = OldCopyGuard.open
+
+    def keeping(guard, *, restored=False, trust_copy=None):
+        has_mark = old_copy.load_history(guard._disk)[0].mark is not None
+        open_guard(guard, restored=restored and not has_mark, trust_copy=trust_copy)
+
+    patch.setattr(OldCopyGuard, "open", keeping)
+
+
+def _lead_at_once(patch):
+    listening_ticks = Raft.listening_ticks.fget
+    patch.setattr(Raft, "listening_ticks", property(lambda raft: len(raft.view.voting) != 1 and listening_ticks(raft)))
+
+
+@plant_in_servers("no-second-cluster", "vanished-founder-returns-empty", pattern=_SECOND_CLUSTER)
+def an_empty_founder_does_not_listen(patch):
+    """It founds at once, although it may have got its first settings back."""
+    _lead_at_once(patch)
 
 
 @plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-meets-a-later-voter", pattern="without committed")
-def a_copy_of_the_only_voter_stops_newer_voters(patch):
-    """It elects itself at once, instead of waiting to hear whether voters were added since the copy was made."""
-    listening_ticks = Raft.listening_ticks.fget
-    patch.setattr(Raft, "listening_ticks", property(lambda raft: len(raft.view.voting) != 1 and listening_ticks(raft)))
+def a_founders_copy_does_not_listen(patch):
+    """It leads at once, although its first settings may have come back with it."""
+    _lead_at_once(patch)
+
+
+@plant_in_servers("no-second-cluster", "stopped-founder-starts-again", pattern="had refused to serve before")
+def a_stopped_founder_forgets_its_refusal(patch):
+    """A founder that a member has stopped serves again as soon as a supervisor restarts it."""
+    patch.setattr(data_directory, "check_not_refused", lambda settings, disk, identity: None)
 
 
 @plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-meets-a-later-voter", pattern="without committed")
@@ -117,18 +188,6 @@ def a_copy_of_the_only_voter_serves_beside_a_later_voter(patch):
 
     patch.setattr(OldCopyGuard, "met", lambda guard, node: None)
     patch.setattr(OldCopyGuard, "heard", heard_and_met)
-
-
-@plant_in_servers("no-second-cluster", "vanished-founder-returns-empty", pattern=_SECOND_CLUSTER)
-def a_founder_does_not_outlast_a_dial_that_times_out(patch):
-    """Off loopback, an empty founder listens for 0.5 s, although a dial to a machine that was off can take longer."""
-    patch.setattr(founding, "NETWORK_LISTEN_SECONDS", 0.5)
-
-
-@plant_in_servers("no-second-cluster", "stopped-founder-starts-again", pattern=_SECOND_CLUSTER)
-def a_restarted_founder_forgets_that_it_was_contested(patch):
-    """A founder that a member has stopped serves again as soon as a supervisor restarts it."""
-    patch.setattr(founding.FounderGuard, "contested", lambda guard, reason: founding.InvalidSettings(reason))
 
 
 @plant_in_servers("founder-is-dialed", "vanished-founder-still-seems-connected", pattern=_SECOND_CLUSTER)
@@ -163,7 +222,7 @@ def a_restored_backup_forgets_its_refusal(patch):
     patch.setattr(restore_guard, "store_mark", lambda disk, path, cluster_id, text: None)
 
 
-@plant_in_servers(rules.SPARES_MAJORITY, "backup-is-restored-on-a-dead-standby", pattern="serves a restored backup")
+@plant_in_servers(rules.SPARES_MAJORITY, "backup-is-restored-on-a-dead-voter", pattern="serves a restored backup")
 def a_restored_backup_ignores_the_original(patch):
     """A node that was restored from a backup serves, although a member of the original cluster has dialed it."""
     patch.setattr(restore_guard, "conflict_with", lambda own, original, phase, peers: None)
@@ -172,7 +231,10 @@ def a_restored_backup_ignores_the_original(patch):
 @plant_in_servers(rules.KEEPS_RUNNING, "newcomer-lists-a-founder", finds=rules.KEEPS_RUNNING)
 def empty_newcomers_stop_a_founder(patch):
     """A founder takes every node that dials it for one with data."""
-    patch.setattr(topology, "meet", lambda own, peer, stance: meeting.meet(own, replace(peer, entries=1), stance))
+    dialed = topology.Topology.dialed_by_other_cluster
+    patch.setattr(
+        topology.Topology, "dialed_by_other_cluster", lambda own, caller: dialed(own, replace(caller, entries=1))
+    )
 
 
 @plant_in_servers(rules.STAYS_OUT, "wiped-node-is-removed", finds=rules.STAYS_OUT)
@@ -211,12 +273,6 @@ def a_restarted_node_reads_its_old_state(patch):
     patch.setattr(connection, "LINEARIZABLE", Freshness(Level.LOCAL))
 
 
-@plant_in_servers("founder-is-dialed", "standby-stays-down", finds=rules.LISTENS)
-def a_stopped_standby_is_dialed_too_seldom(patch):
-    """A stopped standby is dialed less often than an empty node listens, although it never returns."""
-    _dial_dormant_members_every_two_seconds(patch)
-
-
 @plant_in_servers("wiped-node", "voter-returns-empty", finds=rules.KEEPS_DATA)
 def a_wiped_voter_keeps_its_incarnation(patch):
     """The incarnation follows from the name, so a node that has lost its data votes like its predecessor."""
@@ -234,33 +290,10 @@ def a_second_founder_never_stops(patch):
     patch.setattr(topology.Topology, "_refuse", lambda topology, conflict: None)
 
 
-@plant_in_servers("no-second-cluster", "initial-members-return-empty", pattern=_SECOND_CLUSTER)
-def empty_initial_members_ignore_a_later_members_data(patch):
-    """They take only each other's data for a sign that their cluster exists."""
-    on_health = JoinProtocol.on_health
-
-    def only_of_members(protocol, sender, health):
-        is_known = protocol._replica.raft.view.member(sender) is not None
-        on_health(protocol, sender, health if is_known else replace(health, committed=0))
-
-    patch.setattr(JoinProtocol, "on_health", only_of_members)
-
-
 @plant_in_servers("old-copy-mark", "peer-remembers-a-snapshots-later-start", finds=rules.MARKS_COPY)
 def a_snapshot_ignores_its_peers_memory(patch):
     """A snapshot that was started without `restored` votes, although a peer remembers a later start of it."""
     patch.setattr(OldCopyGuard, "_compare", lambda guard, node, memory: None)
-
-
-@plant_in_servers("founder-is-dialed", "founder-stays-down", finds=rules.LISTENS)
-def a_stopped_voter_is_expected_to_dial_first(patch):
-    """The pause between dials grows for any peer without an incoming connection, but an empty founder dials nobody."""
-    longest_pause_s = peer_link.Link._longest_pause_s
-
-    def growing(link, dial_s):
-        return peer_link.SILENCE_SECONDS if link.incoming is None else longest_pause_s(link, dial_s)
-
-    patch.setattr(peer_link.Link, "_longest_pause_s", growing)
 
 
 @plant_in_servers("no-second-cluster", "founder-with-existing-returns-empty", pattern="say that the cluster exists")
@@ -272,45 +305,6 @@ def a_sole_founder_ignores_existing(patch):
         return await find_member_with_data(settings, *arguments) if len(settings.cluster) > 1 else None
 
     patch.setattr(data_directory, "find_member_with_data", only_with_others)
-
-
-@plant_in_servers("old-copy-sole-voter", "snapshot-of-a-founder-meets-a-later-voter", pattern="has listened for only")
-def a_founders_snapshot_does_not_listen(patch):
-    """A founder listens only if its files show that they are a copy, and not for the setting `restored`."""
-
-    def by_files(guard):
-        history, evidence = founding.load_history(guard._disk)
-        return evidence is not None or history.mark is not None
-
-    patch.setattr(founding.FounderGuard, "_may_be_old_copy", by_files)
-
-
-@plant_in_servers("old-copy-sole-voter", "copy-of-a-served-backup-meets-a-later-voter", pattern="has listened for only")
-def a_copy_of_a_served_backup_does_not_listen(patch):
-    """A restored node that has served before starts at once, even if its directory is an old copy."""
-    consult_peers = server.Server._consult_peers
-
-    async def hurried(node, directory, io):
-        raft = io.node.replica.raft
-        if raft.last_index == raft.log.begin.index:
-            return await consult_peers(node, directory, io)
-        await io.topology.restore.consult([], 0, node._stop)
-        return True
-
-    patch.setattr(server.Server, "_consult_peers", hurried)
-
-
-@plant_in_servers("no-second-cluster", "later-member-leaves-empty-initial-members", pattern="which has the data")
-def empty_initial_members_forget_a_member_that_has_stopped(patch):
-    """They wait only while a node with data is connected, although it may return."""
-    peer_lost = JoinProtocol.peer_lost
-
-    def like_a_reader(protocol, node, now_ms):
-        peer_lost(protocol, node, now_ms)
-        if holder := protocol.holders.get(node):
-            holder.reader = True
-
-    patch.setattr(JoinProtocol, "peer_lost", like_a_reader)
 
 
 @plant_in_servers("old-copy-vote", "copy-meets-an-empty-voter", pattern="could not answer")

@@ -32,7 +32,6 @@ class Directory:
         is_backup: It was restored from a backup, and the operator's cluster is another one.
         backup_keys: The writes that such a backup must have.
         is_foreign: Such a backup is of a cluster that was founded separately from the operator's.
-        founding: The verdict on its node, if that should go on to found a cluster alone.
         rival: The excuse under which its node has begun to lead another cluster than the operator's.
         has_refused: Its node has exited because it met another cluster, or newer members.
     """
@@ -57,7 +56,6 @@ class Directory:
     is_backup: bool = False
     backup_keys: list | None = None
     is_foreign: bool = False
-    founding: tuple | None = None
     rival: str = ""
     has_refused: bool = False
 

@@ -121,7 +121,7 @@ class _Simulated(Script):
     def _unmount(self):
         hosts = self._rng.choice((self._some(), self._founders, self._used))
         yield from [*self._care(), *self._stop(hosts), f"unmount {' '.join(hosts)}", *self._starts(hosts), "settle"]
-        yield from self._maybe(0.2, f"member replace {hosts[0]}")
+        yield from self._maybe(0.2, f"member replace {hosts[0]}") or self._maybe(0.5, "bootstrap")
         mounted = self._rng.sample(hosts, self._rng.randint(1, len(hosts)))
         yield from [f"mount {' '.join(mounted)}", *self._starts(mounted), "settle"]
 

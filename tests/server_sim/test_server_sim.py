@@ -150,7 +150,7 @@ def test_a_leak_fails_the_run(leak, name):
 def test_an_excused_case_is_counted():
     done = simulate("--script", "second-founder-is-reached")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "excused in 1 seeds, first 1: empty-founder-meets-no-member" in done.stdout
+    assert "excused in 1 seeds, first 1: settings-and-directory-were-both-replaced" in done.stdout
     assert "0 seeds were checked to their end without an excuse" in done.stdout
 
 
@@ -171,10 +171,8 @@ def test_a_write_leaves_the_ledger_under_an_excuse():
 @pytest.mark.parametrize(
     ("release", "scenario", "fault"),
     [
-        ("0.10.0", "dead-standby-returns-empty", "founds a second cluster"),
-        ("0.10.0", "backup-is-restored-on-a-dead-standby", "serves a restored backup"),
-        ("0.11.0", "copy-of-a-sole-voter-meets-a-later-voter", "without committed entries"),
-        ("0.12.0", "copy-of-a-restored-and-recovered-node", "without committed entries"),
+        ("1.0.0", "founder-returns-empty-while-a-later-voter-is-down", "founds a second cluster"),
+        ("1.0.0", "copy-of-a-sole-voter-starts-alone", "without committed entries"),
     ],
 )
 def test_a_scenario_shows_the_fault_of_a_release(release, scenario, fault):
@@ -188,7 +186,7 @@ def test_a_scenario_shows_the_fault_of_a_release(release, scenario, fault):
 
 @pytest.mark.long
 def test_the_digests_show_a_patch_that_changes_a_wait(tmp_path):
-    path, line = "raftkv/server/startup/founding.py", "_POLL_SECONDS: Final = 0.01\n"
+    path, line = "raftkv/server/startup/founding.py", "_MARGIN_SECONDS: Final = 0.05\n"
     source = (ROOT / path).read_text().splitlines(keepends=True)
 
     def digests(new_line):
@@ -197,7 +195,7 @@ def test_the_digests_show_a_patch_that_changes_a_wait(tmp_path):
         done = simulate("--script", "install n1; found n1", "--digests", "--patch", tmp_path / "diff")
         return re.findall(r"^digest of .*", done.stdout, re.MULTILINE)
 
-    (commented,), (slower,) = digests(f"{line[:-1]}  # a comment\n"), digests(line.replace("0.01", "0.02"))
+    (commented,), (slower,) = digests(f"{line[:-1]}  # a comment\n"), digests(line.replace("0.05", "0.5"))
     assert commented in simulate("--script", "install n1; found n1", "--digests").stdout
     assert commented != slower
 

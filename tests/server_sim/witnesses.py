@@ -19,7 +19,10 @@ LATE_S = 0.03
 
 
 class Witness(NamedTuple):
-    """A witness as it was last seen. It `has_leader` if it has had one all the time."""
+    """A witness as it was last seen. It `has_leader` if it has had one all the time.
+
+    It `dials_often` if the node is one of its voters. A stopped standby is dialed too seldom to be heard in time.
+    """
 
     host: object
     name: str
@@ -28,6 +31,7 @@ class Witness(NamedTuple):
     configuration: object
     has_leader: bool
     is_asked: bool
+    dials_often: bool
 
 
 class Witnesses:
@@ -37,18 +41,16 @@ class Witnesses:
         self._process, self._ledger, directory = process, ledger, process.host.directory
         self._own_configuration = directory.last.index and directory.configuration
         self._found = dict.fromkeys(one.process for one in hosts if one.process not in (None, process))
-        self.joiners = [one for one in self._found if self._has_only_join_address(one)]
-        """The members without a leader whose setting `join` leads to the node."""
         self.update()
 
     def __iter__(self):
         return iter(self._found.values())
 
     def able_to_dial(self):
-        """Leave out those whose connection to a former address of the node has not timed out yet."""
+        """Leave out those that dial seldom, or whose connection to a former address of the node has not timed out yet."""
         host, now_s = self._process.host, SCHEDULER.now_s
         since = ((one, process.peers.get(host.name, now_s + 1)) for process, one in self._found.items())
-        return [one for one, since_s in since if host.address_at(since_s) == host.address]
+        return [one for one, since_s in since if one.dials_often and host.address_at(since_s) == host.address]
 
     def update(self):
         if self._found and SCHEDULER.now_s <= self._process.started_s + WATCH_S:
@@ -65,7 +67,8 @@ class Witnesses:
         else:
             qualifies = is_asked and host.directory.is_backup
         has_leader = bool(other.node.leader) and (before is None or before.has_leader)
-        facts = directory, directory.last, directory.configuration, has_leader, is_asked
+        dials_often = host.name in directory.configuration.voters
+        facts = directory, directory.last, directory.configuration, has_leader, is_asked, dials_often
         return Witness(other, other.name, *facts) if qualifies else None
 
     def _asks(self, other):
@@ -76,11 +79,6 @@ class Witnesses:
             if host.directory.is_backup
             else bool(own) and has_address(host, own, other)
         )
-
-    def _has_only_join_address(self, process):
-        host, other = self._process.host, process.host
-        is_leaderless = runs_with_data(other) and self._ledger.is_ours(other.directory) and not other.node.leader
-        return is_leaderless and has_link(host, other) and leads_to(other, process.settings.get("join"), host)
 
 
 def runs_with_data(host):

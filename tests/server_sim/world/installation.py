@@ -1,5 +1,6 @@
 """Replaces the standard library, and then imports raftkv. This cannot be undone, so use a process of its own."""
 
+import asyncio
 import functools
 import importlib
 import sys
@@ -7,6 +8,7 @@ import tempfile
 import typing
 
 from tests.server_sim.world import clock, disks, sockets, threads
+from tests.server_sim.world.event_loop import EventLoop
 from tests.server_sim.world.scheduler import current_process
 
 _PRELOADED = (
@@ -18,6 +20,7 @@ _PRELOADED = (
     "raftkv_cli.main",
     "raftkv_cli.commands.backup",
     "raftkv_cli.commands.backup_log",
+    "raftkv_cli.commands.bootstrap",
     "raftkv_cli.commands.leader",
     "raftkv_cli.commands.member",
     "raftkv_cli.commands.recover",
@@ -42,6 +45,7 @@ def install():
         raise RuntimeError("raftkv was imported before the simulation, and may have kept the real clock")
     for part in (clock, threads, sockets, disks):
         part.install()
+    asyncio.run = lambda work: EventLoop().run_until_complete(work)
     for name in _PRELOADED:
         importlib.import_module(name)
 

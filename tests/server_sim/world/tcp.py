@@ -22,8 +22,6 @@ _PROBE = None
 
 listeners = {}
 """By machine and port: the process that listens there, and the function that takes a new `Endpoint`."""
-dialed_s = {}
-"""By process and remote address: when the last dial began."""
 _dialed = {}
 """By the same: the connections."""
 _endpoints = []
@@ -32,11 +30,6 @@ _ports = count(40_000)
 
 def error_of(number):
     return OSError(number, os.strerror(number))
-
-
-def is_connected(process, remote):
-    """Return whether `process` takes a connection that it has made to `remote` for open."""
-    return not all(endpoint.is_closed for endpoint in _dialed.get((process, remote), ()))
 
 
 class Endpoint:
@@ -125,7 +118,6 @@ class Dial:
 
     def __init__(self, process, remote, done):
         self._process, self._remote, self._done = process, remote, done
-        dialed_s[process, remote] = SCHEDULER.now_s
         self._send_syn(FIRST_SYN_RETRANSMISSION_S)
 
     def cancel(self):
