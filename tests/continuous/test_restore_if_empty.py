@@ -70,6 +70,15 @@ def test_scheduled_backups_are_enough(tmp_path, backups):
             eventually(lambda node=node: node.status().report.last_backup_ms)
 
 
+def test_a_start_that_times_out_names_the_restore(tmp_path, backups, monkeypatch):
+    async def find(restore):
+        await restore._stop.wait()
+
+    monkeypatch.setattr(empty_directory.AutomaticRestore, "find", find)
+    with pytest.raises(Unavailable, match="still restoring"):
+        count_run(tmp_path / "data", backups, timeout=3)
+
+
 def test_a_location_that_does_not_exist_is_refused(tmp_path):
     assert_refused(tmp_path / "data", tmp_path / "mistyped", "does not exist")
 
