@@ -69,7 +69,9 @@ def test_a_signal_ends_a_last_upload_that_would_go_on(tmp_path, monkeypatch, sha
                 node.close()
             wait_until("the error", lambda: "backup_log_incomplete" in [event["event"] for event in events])
             assert "backup_log_slow" in [event["event"] for event in events]
-            run.end_runs(one for one in started if one._closed)
+            for one in started:
+                if one._closed:
+                    one.end()
     finally:
         released.set()
         signal.signal(signal.SIGUSR1, previous)
