@@ -199,7 +199,7 @@ class BasePool(Generic[_Connection]):
 
         with self.lock:
             dedicated = tuple(self._dedicated)
-            pools: list[Self] = [self, *self._groups.values()]
+            pools: list[BasePool[_Connection]] = [self, *self._groups.values()]
             for pool in pools:
                 pool.core.ended = pool.core.ended or reason  # a running call must not retry at the former cluster
                 for conn in pool._connections():

@@ -187,6 +187,7 @@ def test_protocol_modules_import_no_io() -> None:
     assert found == {
         "aio.py",
         "base.py",
+        "base_transaction.py",
         "client.py",
         "dedicated.py",
         "direct.py",
