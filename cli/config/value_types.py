@@ -33,6 +33,20 @@ class PathOrUrlType(click.types.StringParamType):
     name = "path|url"
 
 
+class ExplainedRange(click.IntRange):
+    """A range of integers with its own error, `if_too_low`, for a value below it."""
+
+    def __init__(self, minimum: int | None, maximum: int | None, if_too_low: str) -> None:
+        super().__init__(minimum, maximum)
+        self._if_too_low = if_too_low
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        number = click.INT.convert(value, param, ctx)
+        if self.min is not None and number < self.min:
+            self.fail(f"{number} is too low: {self._if_too_low}", param, ctx)
+        return super().convert(number, param, ctx)
+
+
 class Quantity(click.IntRange):
     """A whole number of `unit`, which may also be written with another unit."""
 

@@ -59,6 +59,12 @@ def test_a_number_that_is_too_long_to_be_shown_is_refused(tmp_path: Path) -> Non
     assert "20001 bits" in result.output
 
 
+def test_a_hold_below_the_oldest_live_version_is_refused_with_its_upgrade_step(tmp_path: Path) -> None:
+    result = run("config", "check", "--config", str(written(tmp_path, toml(PLAIN | {"max_machine_version": 7}))))
+    assert result.exit_code == 1
+    assert "set it to that, or remove it" in " ".join(result.output.split())
+
+
 def test_every_node_field_is_a_setting() -> None:
     """An option of `raftkv node` is a setting in three places, but for the file itself and for what only another program says."""
     others = {str(one.name) for one in main.commands["node"].params if not isinstance(one, Setting)}
