@@ -23,7 +23,7 @@ class Notes(raftkv.Machine):
         return item in self.items
 
     @raftkv.query
-    def first(self, sorts: bool = False, fails: bool = False) -> int:
+    def first(self, sorts: bool = False, fails: bool = False) -> int | str:
         if sorts:
             self.items.sort()
         return self.items[len(self.items) if fails else 0]

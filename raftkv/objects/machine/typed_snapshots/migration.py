@@ -10,7 +10,6 @@ is a search for it among an enum's members.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -113,9 +112,11 @@ def migrate(
 
     migrated = run(usual := MemberLookups())
     for site in usual.hashed:
-        probe, other = MemberLookups(site), None
-        with suppress(Exception):  # a lookup by the plain value misses in this run
+        probe = MemberLookups(site)
+        try:
             other, _ = run(probe)
+        except Exception:  # a lookup by the plain value misses in this run
+            other = b""
         if probe.matches - usual.matches and other != migrated[0]:
             raise TypeError(
                 "migrate_state gets an enum's member as its value, which a set or dict of members does not find; "
