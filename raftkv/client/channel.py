@@ -13,6 +13,7 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from raftkv.client.aio import AsyncClient
+from raftkv.client.base_pool import BasePool
 from raftkv.client.client import Client
 from raftkv.client.command import AnyCommand
 from raftkv.client.options import View
@@ -28,8 +29,8 @@ def is_closed(client: Client[Any] | AsyncClient[Any]) -> bool:
     return client._pool.closed
 
 
-def pool_of(client: Client[Any] | AsyncClient[Any]) -> object:
-    """Return an identity that `client` shares with all its views."""
+def pool_of(client: Client[Any] | AsyncClient[Any]) -> BasePool[Any]:
+    """Return the pool of `client`, which it shares with all its views."""
     return client._pool
 
 
