@@ -102,6 +102,7 @@ PICKLES_ALLOWED = {
     "tests/compat/test_pickles.py": "it reads only the recordings in the repository",
     "tests/testing/test_redirect.py": "it passes objects on as a process pool does",
     "tests/objects/process_cells.py": "it reads only what its test has pickled",
+    "tests/objects/test_cut_off.py": "it reads only what it has pickled itself",
     "tests/objects/test_processes.py": "it reads only what it has pickled itself",
     "tests/fs/writers.py": "it reads only what it has pickled itself",
     "tests/fs/ways_to_write.py": "it only writes pickles, to compare their bytes",

@@ -153,7 +153,7 @@ class CatchingUpCursor(FeedCursor):
 
     async def _fold(self, backend: Backend, copy: dict[bytes, bytes], limit_s: float) -> bool:
         """Apply a page of the feed to `copy`. Return whether that led to a state which the hash had during the call."""
-        names = Command((b"RAFTKV.HWATCH", self._key, b"%d" % self._position, b"NAMES"), Kind.READ, as_is)
+        names: AnyCommand = Command((b"RAFTKV.HWATCH", self._key, b"%d" % self._position, b"NAMES"), Kind.READ, as_is)
         try:
             end, fields, has_more = await backend.run(names, limit_s)
             reply = await backend.run(self.request(0), limit_s) if fields else None

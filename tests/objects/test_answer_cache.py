@@ -282,12 +282,14 @@ def test_views_span_pages(monkeypatch):
     monkeypatch.setattr(local_reads, "_PAGE_ITEMS", 2)
     node = DrivenNode(f"HSET d a [1] b [2] c [3] {UNPACKED}", [b"HSET", b"d", to_field(4), b"[4]", b"\xfe", b"[5]"])
     typed, expected = ReplicatedDict(node, "d", list[int]), {"a": [1], "b": [2], "c": [3], 4: [4]}
-    keys, items, values = typed.keys(), typed.items(), typed.values()
+    keys, items, values = typed.keys(), typed.items(skip_undecodable=True), typed.values()
     for _ in range(2):
         assert all(key in keys and (key, value) in items for key, value in expected.items())
-        assert (len(items), dict(items), typed.copy(), set(keys)) == (4, expected, expected, {*expected, "long"})
+        assert (len(items), dict(items), set(keys)) == (4, expected, {*expected, "long"})
+        assert typed.copy(skip_undecodable=True) == expected
         with pytest.raises(Undecodable):
             list(values)
+    node.write([b"HDEL", b"d", b"\xfe"])
     assert list(zip(node.items, node.items.values(), strict=True)) == list(node.items.items())
 
 

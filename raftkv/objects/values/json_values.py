@@ -250,14 +250,11 @@ class JsonValues(Generic[Value]):
         """Like `decode`, for a value that stays at `place`, and may be replaced there by a changed copy."""
         value = self.peek(stored, place)
         if self._keeps:
-            self._note_read(value, place, stored)
+            if not self._remember(value, stored):
+                unknown_fields.complete.defer(value, (self._name, place), len(stored))
+            elif self._unknown is None:
+                _incomplete.setdefault(self._identity, set()).add(place)
         return value
-
-    def _note_read(self, value: Value, place: object, stored: bytes) -> None:
-        if not self._remember(value, stored):
-            unknown_fields.complete.defer(value, (self._name, place), len(stored))
-        elif self._unknown is None:
-            _incomplete.setdefault(self._identity, set()).add(place)
 
     def read_plain(self, stored: Iterable[bytes]) -> list[Value] | None:
         """Decode many values at once. Return None if any needs `read`, because it is no plain JSON of the value type."""
@@ -270,9 +267,7 @@ class JsonValues(Generic[Value]):
 
     def take(self, stored: bytes, place: object = None) -> Value:
         """Like `decode`, for a value that has been removed from `place`."""
-        value = self.peek(stored, place)
-        if self._keeps:
-            self._note_read(value, None, stored)
+        value = self.read(place, stored)
         self.vacate(place)
         if self._keeps and unknown_fields.origins.has_any_of(value):
             _removed.add(self._identity[1])
