@@ -17,6 +17,7 @@ process runs it, and connects clients to it. The collections and machines on top
     internal_handle.py   a Node as raftkv's own threads use it
     listener.py          Listener, the handle of a callback; reports leader changes
     at_exit.py           runs the clean-up after the program's own exit handlers
+    sigterm.py           delays a death by SIGTERM until the last upload
     local_client.py      an embedded node's clients, which serve local reads without a round trip
     read_cache.py        the answers that an attached process keeps while they are current
 """

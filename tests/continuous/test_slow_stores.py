@@ -8,9 +8,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from raftkv.backup.location import LocalDirectory
-from raftkv.embedded import run, start_deadline
+from raftkv.embedded import start_deadline
 from raftkv.embedded.start_deadline import DefaultTimeout, StartDeadline
-from raftkv.errors import Unavailable
+from raftkv.errors import BackupError, Unavailable
 from raftkv.server.backup import uploader
 from raftkv_bench.systems.s3_server import _error
 from tests.continuous.nodes import logging_node, wait_for_backup
@@ -60,7 +60,6 @@ def test_a_signal_ends_a_last_upload_that_would_go_on(tmp_path, monkeypatch, sha
         with capture_logs() as events, node:
             wait_until("the first backup", lambda: node.status().report.last_backup_ms)
             wait_for_backup(node)
-            started = [*run.runs]
             monkeypatch.setattr(LocalDirectory, "_new_file", lambda *name: released.wait(DEADLINE_SECONDS))
             monkeypatch.setattr(uploader, "FINISH_S", 0.01)
             monkeypatch.setattr(uploader.LogUploader, "_progress_s", advance)
@@ -69,9 +68,8 @@ def test_a_signal_ends_a_last_upload_that_would_go_on(tmp_path, monkeypatch, sha
                 node.close()
             wait_until("the error", lambda: "backup_log_incomplete" in [event["event"] for event in events])
             assert "backup_log_slow" in [event["event"] for event in events]
-            for one in started:
-                if one._closed:
-                    one.end()
+            with pytest.raises(BackupError):
+                node.close()
     finally:
         released.set()
         signal.signal(signal.SIGUSR1, previous)

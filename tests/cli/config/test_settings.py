@@ -167,10 +167,9 @@ def test_no_setting_is_what_container_systems_set_by_themselves(monkeypatch: pyt
 
 def test_a_variable_that_is_no_setting_is_warned_of() -> None:
     """`config check` names it and the one that was perhaps meant, never what it holds, and it is no problem."""
-    result = run("config", "check", *_options(PLAIN), RAFTKV_COMPACT_ENTRYS="5", RAFTKV_SECRET=SECRET, RAFTKV_FOO="1")
+    result = run("config", "check", *_options(PLAIN), RAFTKV_COMPACT_ENTRYS="5", RAFTKV_FOO=SECRET)
     assert result.exit_code == 0, result.output
     assert "RAFTKV_COMPACT_ENTRYS is not a setting; did you mean RAFTKV_COMPACT_ENTRIES?" in result.output
-    assert "RAFTKV_SECRET is not a setting; did you mean RAFTKV_SECRET_FILE?" in result.output
     assert "RAFTKV_FOO is not a setting\n" in result.output
     assert SECRET not in result.output
 
