@@ -284,7 +284,10 @@ def a_compaction_ignores_its_revision(patch):
     patch.setattr(history, "compact", lambda changes, revision: compact(changes, 1 << 62))
 
 
-@plant("watch-no-gap", by=simulated(QUIET, "watches"))
+@plant(
+    "watch-no-gap",
+    by=Checks((test_compaction.test_a_registry_watch_passes_the_dropped_events_unless_one_was_in_its_range,)),
+)
 def every_watch_passes_a_gap(patch):
     """A watch that lags behind a purge skips events without an error."""
     patch.setattr(history, "_missed_nothing", lambda *arguments: True)

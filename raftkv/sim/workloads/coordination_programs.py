@@ -19,8 +19,8 @@ from raftkv.sim.trace import Violation
 from raftkv.sim.workloads.processes import Call, Program
 
 TASK_COUNTER: Final = b"tasks done"
-TASK_DATABASES: Final = (0, 1)
-"""Each has one worker, and its own counter."""
+TASK_DATABASES: Final = (0, 7)
+"""Each has one worker, and its own counter. The other workloads flush and swap neither."""
 WATCHED: Final = (b"", b"members/", b"settings/a")
 """One prefix for each watcher."""
 
