@@ -12,6 +12,7 @@ import pytest
 import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, WatchFailed, aio
 from raftkv.client.operation import run_blocking
+from raftkv.objects.transactions import commit
 from raftkv.objects.transactions.snapshot import Snapshot
 from raftkv.testing import Cluster
 from tests.objects.conftest import node_at
@@ -188,9 +189,11 @@ class Bank:
 
 
 @pytest.mark.long
-def test_overlapping_transfers_are_serializable():
-    with node_at(None) as node:
-        overlap_two_transfers(Bank(node.client))
+def test_overlapping_transfers_are_serializable(monkeypatch):
+    for send in commit._send_expecting, commit._send_script:
+        monkeypatch.setattr(commit, "_send_expecting", send)
+        with node_at(None) as node:
+            overlap_two_transfers(Bank(node.client))
 
 
 def overlap_two_transfers(bank):
