@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -12,6 +11,7 @@ from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 import click
 
+from raftkv.fs.local_tree import local_tree
 from raftkv.text.replacing import replacing
 from raftkv.text.terminal import printable
 
@@ -61,18 +61,10 @@ def _needs_recursive(path: str) -> click.ClickException:
     return click.ClickException(f"'{printable(path)}' is a directory; add --recursive")
 
 
-def _local_tree(source: Path, target: str, above: frozenset[Path] = frozenset()) -> Iterator[_Copy]:
-    """Yield the copies for `source`, following links. `above` holds the directories that contain it."""
-    if not source.is_dir():
-        if above and not source.is_file():
-            raise click.ClickException(f"'{printable(source)}' is neither a file nor a directory")
-        yield _Copy(str(source), target, source.stat().st_size)
-        return
-    if source.resolve() in above:
-        raise OSError(errno.ELOOP, "A link leads back to a directory above it", str(source))
-    yield _Copy(str(source), target, None)
-    for child in sorted(source.iterdir()):
-        yield from _local_tree(child, f"{target}/{child.name}", above | {source.resolve()})
+def _uploads(source: Path, target: str) -> Iterator[_Copy]:
+    for path in local_tree(source):
+        size = None if path.is_dir() else path.stat().st_size
+        yield _Copy(str(path), "/".join((target, *path.relative_to(source).parts)), size)
 
 
 def _check_distinct(copies: Sequence[_Copy]) -> None:
@@ -93,7 +85,7 @@ def put(fs: FileSystem, sources: Sequence[str], target: str, *, recursive: bool,
         if Path(source).is_dir() and not recursive:
             raise _needs_recursive(source)
         name = "" if os.path.basename(source) in (".", "..") else Path(source).name
-        copies += _local_tree(Path(source), f"{target}/{name}" if into else target)
+        copies += _uploads(Path(source), f"{target}/{name}" if into else target)
     _check_distinct(copies)
     with _progress(sum(copy.size or 0 for copy in copies), progress) as report, fs.transaction:
         for copy in copies:

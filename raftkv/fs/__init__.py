@@ -10,6 +10,7 @@ It runs in the client, on ordinary commands. docs/internals/file-system.md expla
     unclosed.py     commits files that are never closed
     claims.py       whether such a file may still be written to its path
     copies.py       which file a copy writes where
+    local_tree.py   the local files of an upload
     operands.py     refuses spellings that would mean another file
     transaction.py  changes that are committed together
     operations.py   what each operation does to the tree

@@ -10,10 +10,13 @@ from __future__ import annotations
 import errno
 import glob
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any
 
+from fsspec.implementations.local import LocalFileSystem
 from fsspec.utils import other_paths, stringify_path
 
+from raftkv.fs.local_tree import local_tree
 from raftkv.fs.paths import lineage, name_of, path_error
 
 Pairs = list[tuple[str, str]]
@@ -84,9 +87,13 @@ class Copy:
             return [top]
         if not self._recursive or depth == 0:
             return []
-        found = self._origin.find(top, maxdepth=depth, withdirs=self._maxdepth is None, detail=True)
-        self._directories.update(path for path, details in found.items() if details["type"] == "directory")
-        return sorted(found)
+        if isinstance(self._origin, LocalFileSystem):  # its own `find` skips linked and unreadable directories
+            found = {path.as_posix(): path.is_dir() for path in local_tree(Path(top), depth)}
+        else:
+            listing = self._origin.find(top, maxdepth=depth, withdirs=True, detail=True)
+            found = {path: details["type"] == "directory" for path, details in listing.items()}
+        self._directories.update(path for path, is_directory in found.items() if is_directory)
+        return sorted(path for path, is_directory in found.items() if self._maxdepth is None or not is_directory)
 
     def _below(self, top: str, target: str) -> Pairs:
         within = self._origin is self._destination and target != top and top.rstrip("/") in lineage(target)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import io
 import os
 import sys
@@ -9,7 +10,7 @@ import warnings
 import weakref
 from collections.abc import Callable
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 from fsspec.spec import AbstractBufferedFile
 
@@ -21,6 +22,9 @@ from raftkv.fs.layout import CHUNK_BYTES, Entry
 from raftkv.fs.operations import Mode
 from raftkv.fs.transaction import Change, Transaction, commit_changes
 from raftkv.fs.unwinding import aborting_error
+
+_MARKED_ENCODINGS: Final = {"utf-8-sig": "utf-8", "utf-16": "utf-16-le", "utf-32": "utf-32-le"}
+"""The encodings that begin a file with a byte order mark, and those of the text after it."""
 
 
 class Reader(AbstractBufferedFile):  # type: ignore[misc]
@@ -115,7 +119,7 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self._claim = Claim(fs._store, path, found, within, appends=mode == "ab")
         self._target = _targets.setdefault((fs._store, path), _Target())
         super().__init__(fs, path, mode, autocommit=autocommit)
-        self.loc = found.size if found is not None and mode == "ab" else 0
+        self.loc = self.first_offset = found.size if found is not None and mode == "ab" else 0
         if within is not None:
             within.files.add(self)
         elif autocommit:
@@ -253,10 +257,15 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
 class TextWriter(io.TextIOWrapper):
     """Writes text to `file`, through a compressor if `buffer` is one."""
 
-    def __init__(self, file: Writer, buffer: Any, **options: Any) -> None:
+    def __init__(self, file: Writer, buffer: Any, encoding: str | None = None, **options: Any) -> None:
+        # On a file that cannot seek, the base class omits the mark of UTF-16, and repeats that of UTF-8 in an append.
+        unmarked = None if encoding in (None, "locale") else _MARKED_ENCODINGS.get(codecs.lookup(str(encoding)).name)
         # The cycle collector may finalise a compressor first, so no text may wait in front of one.
-        super().__init__(buffer, write_through=buffer is not file, **options)
+        super().__init__(buffer, unmarked or encoding, write_through=buffer is not file, **options)
         self._file = file
+        if unmarked and not file.first_offset:
+            buffer.write("\N{BYTE ORDER MARK}".encode(unmarked))
+            buffer.written = False  # the mark is not content
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         self._file.abort(error)
@@ -271,7 +280,7 @@ class CompressingWriter(io.BufferedIOBase):
 
     def __init__(self, file: Writer, compress: Callable[..., Any]) -> None:
         self._file = file
-        self._written = False
+        self.written = False
         self._compressor = self._in_use[id(self)] = compress(file, mode="w")
 
     def _dealloc_warn(self, wrapper: object) -> None:
@@ -291,7 +300,7 @@ class CompressingWriter(io.BufferedIOBase):
         self._file.check_open()  # the compressor may only buffer it
         self._compressor.write(data)
         size = memoryview(data).nbytes
-        self._written = self._written or size > 0
+        self.written = self.written or size > 0
         return size
 
     def flush(self) -> None:
@@ -312,7 +321,7 @@ class CompressingWriter(io.BufferedIOBase):
         else:
             with self._file:
                 compressor.close()
-                self._file.written = self._written  # the compressor's header is not content
+                self._file.written = self.written  # the compressor's header is not content
 
     def __del__(self) -> None:
         self._dealloc_warn(self)

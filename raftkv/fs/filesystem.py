@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import glob
+import os
 import threading
 import weakref
 from collections.abc import Callable
@@ -49,6 +50,17 @@ def _details(path: str, entry: Entry) -> Details:
 def _check_depth(maxdepth: int | None) -> None:
     if maxdepth is not None and maxdepth < 1:
         raise ValueError("maxdepth must be at least 1")
+
+
+def _open_mode(mode: str) -> operations.Mode:
+    if mode not in ("overwrite", "create"):
+        raise ValueError(f"the mode is {mode!r}; it must be 'overwrite' or 'create'")
+    return "xb" if mode == "create" else "wb"
+
+
+def _refuse_checkpoint(options: dict[str, Any]) -> None:
+    if options.get("checkpoint") is not None:
+        raise ValueError("copy and mv do not read checkpoints; use restore, which also takes a single file")
 
 
 class _CachedByUrl(type(AbstractFileSystem)):  # type: ignore[misc]
@@ -143,9 +155,12 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> list[str]:
         """Return the paths that one or more paths or glob patterns stand for."""
+        if (name := kwargs.pop("checkpoint", None)) is not None:
+            return self.at(name).expand_path(path, recursive, maxdepth, **kwargs)
         _check_depth(maxdepth)
         found: set[str] = set()
-        for one in path if isinstance(path, list | tuple | set) else [path]:
+        paths = [*path] if isinstance(path, list | tuple | set) else [path]
+        for one in paths:
             if not kwargs.get("assume_literal") and self._is_pattern(one):
                 matches = self.glob(stringify_path(one), maxdepth=maxdepth, detail=True)
                 found.update(matches)
@@ -157,7 +172,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
             for top in tops if recursive and depth != 0 else ():
                 found.update(self.find(top, maxdepth=depth, withdirs=True))
         if not found:
-            raise path_error(errno.ENOENT, str(path))
+            raise path_error(errno.ENOENT, ", ".join(self._strip_protocol(paths)) or "[]")  # a URL may hold a password
         return sorted(found)
 
     # Reading.
@@ -296,6 +311,20 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         copy = Copy(LocalFileSystem(), self, recursive, maxdepth)
         super().put(*copy.plan(lpath, rpath), recursive, callback, **kwargs)
 
+    def put_file(
+        self, lpath: Any, rpath: Any, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any
+    ) -> None:
+        """Copy one local file. With the `mode` ``create``, the target must not exist."""
+        open_mode = _open_mode(mode)
+        if os.path.isdir(lpath):
+            self._writable(rpath, kwargs)
+            self.makedirs(rpath, exist_ok=mode != "create")
+            return
+        with open(lpath, "rb") as local, self.open(rpath, open_mode, **kwargs) as file:
+            callback.set_size(os.fstat(local.fileno()).st_size)
+            while block := local.read(self.blocksize):
+                callback.relative_update(file.write(block))
+
     def _check_operands(self, paths: Any, *, removes: bool = False) -> None:
         for path in paths if isinstance(paths, list | tuple | set) else [paths]:
             self._strip_protocol(path)
@@ -346,11 +375,10 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     def pipe_file(self, path: Any, value: Any, mode: str = "overwrite", **kwargs: Any) -> None:
         """Write the bytes `value` to a file. With the `mode` ``create``, the file must not exist."""
-        if mode not in ("overwrite", "create"):
-            raise ValueError(f"the mode is {mode!r}; it must be 'overwrite' or 'create'")
+        open_mode = _open_mode(mode)
         check_target(self, stringify_path(path))
         location, within = self._writable(path, kwargs), self._active_transaction()
-        with Writer(self, location, "xb" if mode == "create" else "wb", None, within, autocommit=True) as file:
+        with Writer(self, location, open_mode, None, within, autocommit=True) as file:
             file.write(value)
 
     # Changing the tree.
@@ -431,17 +459,25 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     def cp_file(self, path1: Any, path2: Any, **kwargs: Any) -> None:
         """Copy a file. The copy shares its content."""
+        _refuse_checkpoint(kwargs)
         check_target(self, stringify_path(path2))
         self._change(operations.copy_entry, path1, path2)
 
-    def copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
-        """Copy files within the file system, one at a time."""
-        if kwargs.get("checkpoint") is not None:
-            raise ValueError("copy does not read checkpoints; use restore, which also takes a single file")
+    def copy(
+        self,
+        path1: Any,
+        path2: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        on_error: str | None = None,
+        **kwargs: Any,
+    ) -> None:
+        """Copy files one at a time. One that vanishes meanwhile is an error, unless `on_error` is ``ignore``."""
+        _refuse_checkpoint(kwargs)
         self._check_operands(path1)
         self._check_operands(path2)
-        copy = Copy(self, self, recursive, args[0] if args else kwargs.get("maxdepth"))
-        super().copy(*copy.plan(path1, path2), recursive, *args, **kwargs)
+        copy = Copy(self, self, recursive, maxdepth)
+        super().copy(*copy.plan(path1, path2), on_error=on_error or "raise", **kwargs)
 
     def rm_file(self, path: Any) -> None:
         """Remove a file."""
@@ -469,6 +505,7 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         They are moved into `path2` if that is a directory or ends with a slash, or if `path1` is a list or pattern. Two
         lists are renamed pair by pair.
         """
+        _refuse_checkpoint(kwargs)
         if maxdepth is not None:
             raise ValueError("mv moves whole directories, so it takes no maxdepth")
         self._check_operands(path1, removes=True)

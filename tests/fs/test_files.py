@@ -223,3 +223,13 @@ def test_a_write_keeps_a_file_that_its_path_does_not_name(fs, spelling):
         with pytest.raises((NotADirectoryError, FileNotFoundError)):
             write()
     assert fs.cat("/f") == b"kept"
+
+
+@pytest.mark.parametrize("compression", [None, "gzip"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "UTF16", "utf-32", "utf-16-be"])
+def test_a_byte_order_mark_is_written_only_at_the_start_of_a_file(fs, encoding, compression):
+    for mode, text in (("w", "one,"), ("a", "two")):
+        with fs.open("/table.csv", mode, encoding=encoding, compression=compression) as file:
+            file.write(text)
+    with fs.open("/table.csv", "rb", compression=compression) as file:
+        assert file.read() == "one,two".encode(encoding)

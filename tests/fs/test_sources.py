@@ -71,3 +71,10 @@ def test_bad_arguments_are_named(node, path, options, message):
 
     with pytest.raises(raftkv.InvalidSettings, match=message):
         fsspec.url_to_fs(path, **options)
+
+
+@pytest.mark.parametrize("method", ["rm", "cat", "expand_path"])
+def test_the_error_for_a_pattern_without_matches_omits_the_password(fs, url, method):
+    with pytest.raises(FileNotFoundError) as raised:
+        getattr(fs, method)(url.replace("://", "://app:secret@") + "/*.csv")
+    assert raised.value.filename == "/*.csv"
