@@ -15,11 +15,12 @@ def deploy(day, page):
     for machine in day.machines:
         set_up_machine(day, machine)
     page.step("Start each node").run_on(day.machines, may_block=False)  # in three terminals
+    page.step("Found the cluster").run()
     for machine in day.machines:
         machine.wait_until_ready()
     page.step("Point your commands at the cluster").run()
-    page.step("Continue with After the first start")
-    after_first_start(day)
+    page.step("Keep a copy of prod/")
+    page.step("production checklist")
 
 
 @runbook("deploy.md", "Set up a machine")
@@ -34,12 +35,6 @@ def set_up_lost_machines(day):
             set_up_machine(day, machine)
 
 
-@runbook("deploy.md", "After the first start")
-def after_first_start(day, page):
-    page.step("Add the setting").run()
-    page.step("Copy each node's settings").run_for(day.machines)
-    page.step("Keep a copy of prod/")
-    page.step("production checklist")
 
 
 @runbook("deploy.md", "Rolling restart")
