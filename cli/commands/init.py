@@ -72,7 +72,7 @@ def _node_settings(
         "client": node.client,
         "peer": node.peer,
         "admin": node.admin,
-        "join": join,
+        "join": join and written.contacts(join),
         "initial_cluster_state": "existing" if join is None and len(nodes) > 1 else None,
         **SHARED_FILES,
         "tls_cert": "node.crt",
@@ -129,7 +129,7 @@ def _passphrase_file(key_file: Path | None) -> dict[str, bytes]:
 @click.option(
     "--join",
     type=AddressType(),
-    help="Add nodes to the cluster that DIR was written for. They join it through this peer address, and get the "
+    help="Add nodes to the cluster that DIR was written for. They join it through this peer address or another initial member, and get the "
     "settings that its nodes have in common, with the files that those name.",
 )
 @click.option(

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
-from typing import Final
+from typing import Final, cast
 
 from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
@@ -62,6 +62,12 @@ class Written:
             own.removesuffix(f"/{node.name}").removesuffix(f"-{node.name}") for node, own in self.data_dirs.items()
         }
         return given.pop() if len(given) == 1 else None
+
+    def contacts(self, first: Address) -> str:
+        """Return the setting `join`: `first`, and its fellow initial members. A later node may be in another group."""
+        tables = [one["cluster"] for one in self.documents.values() if isinstance(one.get("cluster"), dict)]
+        lists = [list(map(str, cast("dict[str, object]", table).values())) for table in tables]
+        return ",".join(dict.fromkeys([str(first), *next((one for one in lists if str(first) in one), ())]))
 
     def data_dir_of(self, node: PlannedNode, new: Sequence[PlannedNode], given: str) -> str:
         """Return the data directory of `node`, which is one of the `new` nodes. `given` is the value of --data-dir."""

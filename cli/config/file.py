@@ -17,7 +17,16 @@ from click.core import ParameterSource
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings_file import Kind, SettingsFile
 from raftkv.text.toml import read_toml
-from raftkv_cli.config.options import PREFIX, AddressType, MembersType, Setting, described, found_in, settings_of
+from raftkv_cli.config.options import (
+    PREFIX,
+    AddressType,
+    ContactsType,
+    MembersType,
+    Setting,
+    described,
+    found_in,
+    settings_of,
+)
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -29,6 +38,7 @@ _KINDS: Final[dict[type, Kind]] = {  # subclasses come first
     click.Path: Kind.PATH,
     PathOrUrlType: Kind.PATH_OR_URL,
     AddressType: Kind.ADDRESS,
+    ContactsType: Kind.ADDRESS,
     MembersType: Kind.MEMBERS,
 }
 

@@ -23,7 +23,7 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, check_name, flag, initial_members, parse_cluster
+from raftkv.server.settings import Address, Contacts, check_name, flag, initial_members, parse_cluster
 from raftkv.server.settings_file import nearest, shortened
 from raftkv.text.toml import dotted_members
 
@@ -275,6 +275,15 @@ class AddressType(click.ParamType[Address]):
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Address:
         return value if isinstance(value, Address) else Address.parse(str(value), what=source_name(ctx, param))
+
+
+class ContactsType(click.ParamType[Contacts]):
+    """One or more HOST:PORT addresses."""
+
+    name = "host:port,…"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Contacts:
+        return Contacts.parse(str(value), what=source_name(ctx, param))
 
 
 class NameType(click.ParamType[str]):

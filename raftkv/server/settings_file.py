@@ -17,7 +17,7 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, PathOrUrl, UserField
+from raftkv.server.settings import Address, Contacts, PathOrUrl, UserField
 from raftkv.text.files import expand_path
 from raftkv.text.toml import dotted_members
 
@@ -62,6 +62,7 @@ def kind_of(field: UserField) -> Kind:
         return Kind.DURATION if field.name.endswith("_ms") else Kind.SIZE if "bytes" in field.name else Kind.INTEGER
     kinds: dict[object, Kind] = {
         Address: Kind.ADDRESS,
+        Contacts: Kind.ADDRESS,
         Path: Kind.PATH,
         bytes: Kind.PATH,
         PathOrUrl: Kind.PATH_OR_URL,

@@ -120,7 +120,7 @@ def test_joining_through_a_client_port_logs_a_hint(run: Run, monkeypatch: pytest
         writers = []  # a writer that is collected closes its connection
         server = await asyncio.start_server(lambda reader, writer: writers.append(writer), "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
-        assert await join.find_cluster(settings, Address("127.0.0.1", port), stop, events) is None
+        assert await join.find_cluster(settings, [Address("127.0.0.1", port)], stop, events) is None
         for writer in writers:
             writer.close()
         server.close()

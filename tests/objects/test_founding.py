@@ -36,7 +36,7 @@ def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site)
     with site.node(), pytest.raises(Unavailable, match='Give n1 initial_cluster_state = "existing"'):
         site.node("n2", join=site.peers["n1"], standby=True, timeout=2).start()
     site.node(initial_cluster_state="existing").start()
-    assert serves(site.node("n2", join=site.peers["n1"], standby=True).start())
+    assert serves(site.node("n2", join=f"{site.peers['n3']},{site.peers['n1']}", standby=True).start())
 
 
 @pytest.mark.long

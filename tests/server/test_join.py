@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Hello
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.settings import Address, Contacts, NodeSettings
 from raftkv.server.startup.join import adopt_epoch, new_identity, warn_of_other_cluster
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
@@ -29,7 +29,12 @@ def joining(cluster_name: str) -> NodeSettings:
     """The settings of a node that was told to join, and `cluster_name`."""
     client, peer = Address("127.0.0.1", 7001), Address("127.0.0.1", 7101)
     return NodeSettings(
-        name="n4", data_dir=Path("data"), client=client, peer=peer, join=Address("h", 2), cluster_name=cluster_name
+        name="n4",
+        data_dir=Path("data"),
+        client=client,
+        peer=peer,
+        join=Contacts([Address("h", 2)]),
+        cluster_name=cluster_name,
     )
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 from typing import Final, cast
 
@@ -47,25 +48,27 @@ class HandshakeRefused(ProtocolError):
 
 async def find_cluster(
     settings: NodeSettings,
-    contact: Address,
+    contacts: Sequence[Address],
     stop: asyncio.Event,
     events: EventLogger,
     report: Callable[[str], object] = lambda reason: None,
 ) -> Hello | None:
-    """Ask `contact` until it answers, and return its `Hello`. Return None if `stop` is set first.
+    """Ask `contacts` in turn until one answers, and return its `Hello`. Return None if `stop` is set first.
 
     `report` gets the reason of each failed attempt.
     """
-    logged_reason = ""
-    while not stop.is_set():
+    logged_reasons: dict[Address, str] = {}
+    for contact in cycle(contacts):
+        if stop.is_set():
+            break
         try:
             async with asyncio.timeout(INQUIRY_SECONDS):
                 return await inquire(settings, contact)
         except (OSError, ProtocolError, TimeoutError) as error:
             reason = str(error) or f"no answer within {INQUIRY_SECONDS:g} s: is that the peer port of a node?"
         report(reason)
-        if reason != logged_reason:
-            logged_reason = reason
+        if reason != logged_reasons.get(contact):
+            logged_reasons[contact] = reason
             events.warning("cluster_not_found", address=str(contact), reason=reason)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PAUSE_SECONDS):

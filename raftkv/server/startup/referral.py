@@ -15,7 +15,7 @@ from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
 from raftkv.raft.types import Member
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.settings import Address, Contacts, NodeSettings
 from raftkv.server.startup.join import INQUIRY_SECONDS, PAUSE_SECONDS, find_cluster, inquire
 from raftkv.shards.former_members import present_members
 
@@ -36,11 +36,15 @@ def referral_for(caller: Hello, state: ShardState | None, own: Iterable[Member] 
 
 
 async def find_own_group(
-    settings: NodeSettings, contact: Address, stop: asyncio.Event, events: EventLogger, report: Callable[[str], object]
+    settings: NodeSettings,
+    contacts: Contacts,
+    stop: asyncio.Event,
+    events: EventLogger,
+    report: Callable[[str], object],
 ) -> tuple[Hello | None, bool]:
     """Like `find_cluster`, but follow a referral. Also return whether there was one."""
     logged_reason = ""
-    while (hello := await find_cluster(settings, contact, stop, events, report)) is not None and hello.referral:
+    while (hello := await find_cluster(settings, contacts, stop, events, report)) is not None and hello.referral:
         others = [address for address in hello.referral if address != str(settings.peer_address)]
         belongs = f"{settings.name} belongs to another group than {hello.node}"
         for address in others:
@@ -59,6 +63,6 @@ async def find_own_group(
         report(reason)
         if reason != logged_reason:
             logged_reason = reason
-            events.warning("cluster_not_found", address=str(contact), reason=reason)
+            events.warning("cluster_not_found", address=str(contacts), reason=reason)
         await asyncio.sleep(PAUSE_SECONDS)
     return hello, False

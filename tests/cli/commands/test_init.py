@@ -152,6 +152,7 @@ def test_added_nodes_agree_with_the_first_ones(tmp_path):
     assert run(*join, "n3=10.0.0.3", "n4=10.0.0.1").exit_code == 0
     n3, n4 = settings_of(tmp_path, "n3"), settings_of(tmp_path, "n4")
     assert (n3["cluster_name"], n3["data_dir"], n3["tls_auth_clients"]) == ("shop", "/var/lib/raftkv", True)
+    assert (n3["join"], "initial_cluster_state" in n3) == ("10.0.0.1:7101,10.0.0.2:7101", False)
     assert (n4["client"], n4["data_dir"], n4.get("max_connections")) == ("10.0.0.1:7002", "/var/lib/raftkv-n4", None)
     before = contents(tmp_path)
     for contradiction in (["n5=10.0.0.5", "--cluster-name", "other"], ["n5=127.0.0.1"], ["N1=10.0.0.5"]):

@@ -35,8 +35,6 @@ def set_up_lost_machines(day):
             set_up_machine(day, machine)
 
 
-
-
 @runbook("deploy.md", "Rolling restart")
 def rolling_restart(day, page):
     page.step("see which node leads").run()
