@@ -5,4 +5,5 @@
 - `attendance`: how long each member has been silent, across leaders and restarts.
 - `leaving`: how an ephemeral node gives up its vote, or leaves, as it closes.
 - `replacement`: explains why a member cannot be replaced.
+- `founders`: keeps a cluster within the nodes that could found it again.
 """

@@ -11,7 +11,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
 from raftkv.text.toml import parse_toml
 from raftkv_cli.config.file import checked
-from raftkv_cli.config.options import AddressType, MembersType, Setting, as_text, found_in, settings_of
+from raftkv_cli.config.options import AddressType, ContactsType, MembersType, Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main
 from tests.cli.config.settings import WHOLE, Value, toml
 from tests.fuzz.checks import bounded, expect
@@ -94,7 +94,7 @@ def check(setting: Setting, value: object, written: object) -> None:
             isinstance(value, dict) and 1 <= len(set(value.values())) == len(value) <= 7,
             "members are too many, or not apart",
         )
-    elif isinstance(kind, AddressType):
+    elif isinstance(kind, AddressType | ContactsType):
         expect(isinstance(value, Address) and Address.parse(str(written), what="it") == value, "it is another address")
     elif isinstance(kind, click.Path):
         expect(isinstance(written, str) and value == _FILE.parent / written, "a path is not beside its file")

@@ -11,7 +11,7 @@ from unittest import mock
 import click
 from click.core import ParameterSource
 
-from raftkv_cli.config.options import PREFIX, AddressType, MembersType, NameType, Setting, as_text
+from raftkv_cli.config.options import PREFIX, AddressType, ContactsType, MembersType, NameType, Setting, as_text
 from raftkv_cli.config.server_option import ServersType
 from raftkv_cli.main import main
 
@@ -57,7 +57,7 @@ def some_values(setting: Setting) -> list[Value]:
         return [False, True]
     if isinstance(kind, MembersType):
         return [{"n1": "h:1"}, {"n1": "h:1", "n2": "[::1]:65535"}]
-    if isinstance(kind, AddressType):
+    if isinstance(kind, AddressType | ContactsType):
         return ["127.0.0.1:1", "[::1]:65535", "db-1.example:7001"]
     if isinstance(kind, NameType):
         return ["n", "a-name_of.63" + "-" * 51]

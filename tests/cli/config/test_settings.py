@@ -17,7 +17,16 @@ from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, user_fields
 from raftkv.text.toml import MAX_FILE_BYTES
 from raftkv_cli.commands import cluster
-from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, found_in, settings_of
+from raftkv_cli.config.options import (
+    AddressType,
+    ContactsType,
+    MembersType,
+    NameType,
+    Setting,
+    as_text,
+    found_in,
+    settings_of,
+)
 from raftkv_cli.main import main
 from tests.cli.config.settings import EVERY, NAMES, WHOLE, Value, commands, parsed, some_values, told, toml
 from tests.scale import scaled
@@ -517,7 +526,7 @@ def _valid(setting: Setting) -> st.SearchStrategy[Value]:
         return st.lists(
             st.tuples(_NAMES, _ADDRESSES), min_size=1, max_size=7, unique_by=(lambda one: one[0], lambda one: one[1])
         ).map(dict)
-    if isinstance(kind, AddressType):
+    if isinstance(kind, AddressType | ContactsType):
         return _ADDRESSES
     if isinstance(kind, NameType):
         return _NAMES

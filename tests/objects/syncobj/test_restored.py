@@ -3,8 +3,8 @@
 import re
 
 import pytest
+from structlog.testing import capture_logs
 
-from raftkv.errors import InvalidSettings
 from raftkv_cli.polling import wait_until
 from tests.objects.syncobj.conftest import SECONDS, addresses
 
@@ -36,8 +36,11 @@ def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(ma
 def test_an_existing_cluster_starts_only_with_its_files(make, tmp_path):
     """Without them the node would found an empty cluster."""
     conf = {"own": addresses(1)[0], "journalFile": str(tmp_path / "journal")}
-    with pytest.raises(InvalidSettings, match="holds no data"):
-        make(**conf, initialClusterState="existing").add(sync=True)
+    with capture_logs() as logs:
+        empty = make(**conf, initialClusterState="existing")
+        wait_until("the wait", lambda: any(event["event"] == "cluster_not_found" for event in logs), SECONDS)
+    assert not empty.isReady()
+    empty.destroy_synchronous()
     first = make(**conf)
     first.add(sync=True)
     first.destroy_synchronous()
