@@ -92,10 +92,12 @@ if [ -z "${NEWER_REDIS_SERVERS-}" ] && command -v micromamba > /dev/null; then
     export NEWER_REDIS_SERVERS=$PWD/build/redis/bin/redis-server:$PWD/build/valkey/bin/valkey-server
 fi
 if [ -z "${CLIENT_PYTHON-}" ] && command -v micromamba > /dev/null; then
-    step "installation on Python 3.15" client_python
+    step "installation on Python 3.15" client_python & # each installation uses one core
+    client_installation=$!
     export CLIENT_PYTHON=$PWD/build/python3.15/bin/python
 fi
 step "installation" make install node-packages
+[ -z "${client_installation-}" ] || wait "$client_installation"
 export NODE_PATH=$PWD/build/node/node_modules REQUIRE_NODE_PACKAGES=1 # a test fails instead of being skipped
 export OLD_REDIS_PY_DIR=$PWD/build/old-redis-py
 step "redis-py 7.4" .venv/bin/python -m pip install --quiet --no-deps --upgrade --target "$OLD_REDIS_PY_DIR" redis==7.4.1
