@@ -46,6 +46,13 @@ def in_database(servers: str, db: int) -> str:
     return f"{as_url(servers)}{'&' if '?' in servers else '?'}db={db}"
 
 
+def names_database(servers: str) -> bool:
+    """Return whether `servers` names a database. Its settings have database 0 whether or not it does."""
+    location, _, options = as_url(servers).partition("://")[2].rpartition("@")[2].partition("?")
+    has_path = not servers.startswith(UNIX_SCHEME) and location.partition("/")[2] != ""
+    return has_path or any(option.startswith("db=") for option in options.split("&"))
+
+
 def is_client_port(address: str | None) -> bool:
     """Return whether a status has an address to connect to. A node that is embedded without one reports port 0."""
     return bool(address) and not str(address).endswith(":0")

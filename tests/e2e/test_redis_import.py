@@ -75,8 +75,8 @@ def test_keys_that_cannot_be_copied_are_reported(source, target):
 
 @pytest.mark.long
 @pytest.mark.harmless
-@pytest.mark.parametrize(("changes", "exit_code"), [(1, 0), (3, 1)])
-def test_a_list_that_changes_is_read_again(source, target, monkeypatch, changes, exit_code):
+@pytest.mark.parametrize(("changes", "is_exact"), [(1, True), (3, False)])
+def test_a_list_that_changes_is_read_again(source, target, monkeypatch, changes, is_exact):
     """A pop moves all positions, so pages would skip an element. A list that never rests is reported."""
     source.call("RPUSH", "list", *range(1100))
     lists, pops = COLLECTIONS[b"list"], [("LPOP", "list")] * changes
@@ -89,8 +89,8 @@ def test_a_list_that_changes_is_read_again(source, target, monkeypatch, changes,
         yield from requests
 
     monkeypatch.setitem(COLLECTIONS, b"list", lists._replace(requests=popping))
-    assert run_import(source.address, target.address).exit_code == exit_code
-    assert (contents(target) == contents(source)) is (exit_code == 0)
+    assert ('key "list"' in run_import(source.address, target.address).stderr) is not is_exact
+    assert (contents(target) == contents(source)) is is_exact
 
 
 @pytest.mark.exhaustive

@@ -16,7 +16,7 @@ from raftkv.admin.redis_import.source import Source
 from raftkv.admin.redis_import.source_records import read_parts
 from raftkv.admin.transfer.comparison import are_equal, is_equal
 from raftkv.admin.transfer.database_loader import DatabaseLoader
-from raftkv.admin.transfer.destination import EXISTS, KEY_ERRORS, Destination, partial_name
+from raftkv.admin.transfer.destination import EXISTS, KEY_ERRORS, Destination, check_kept, partial_name
 from raftkv.admin.transfer.write_commands import exec_command
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
 from raftkv.slots import FILE_KEYS
@@ -131,8 +131,8 @@ class Copier:
                     raise InvalidRequest(EXISTS)
                 self._outcomes.unchanged()
                 return
-            is_exact = self._build(key, partial)
-            if not self._publish(key.name, partial):
+            was_built, is_exact = self._build(key, partial)
+            if not self._publish(key.name, partial, was_built):
                 self._outcomes.vanished()
             elif is_exact:
                 self._outcomes.copied()
@@ -149,26 +149,28 @@ class Copier:
             self._discard(partial)
             raise
 
-    def _build(self, key: _Key, partial: bytes) -> bool:
-        """Build a copy of `key` at `partial`. Return False if its elements may have moved while they were read."""
+    def _build(self, key: _Key, partial: bytes) -> tuple[bool, bool]:
+        """Build a copy of `key` at `partial`. Return whether it exists, and whether no element can have moved."""
         source, requests = self._source, COLLECTIONS[key.type].requests
         for attempt in range(_LIST_ATTEMPTS):
             if attempt:
                 self._destination.run(("DEL", partial))
             # Only lists are read by position. A scan finds every element that stays, whatever happens to the others.
             is_watched = key.type == b"list" and source.pipeline([("UNWATCH",), ("WATCH", key.name)])[1] == b"OK"
-            self._destination.build(partial, requests(source, key.name, partial))
+            exists = self._destination.build(partial, requests(source, key.name, partial))
             if not is_watched or source.pipeline([("MULTI",), ("EXEC",)])[1] is not None:
-                return True
-        return False
+                return exists, True
+        return exists, False
 
-    def _publish(self, name: bytes, partial: bytes) -> bool:
+    def _publish(self, name: bytes, partial: bytes, was_built: bool) -> bool:
         """Give `partial` the TTL and the name of the source's key. Return False if nothing is left of that key."""
         [expires_at_ms] = self._source.expiry_times([name])
         if isinstance(expires_at_ms, ReplyError):
             raise expires_at_ms
         expiry = ("PERSIST", partial) if expires_at_ms == -1 else ("PEXPIREAT", partial, max(expires_at_ms, 1))
-        if not self._destination.run(expiry, ("EXISTS", partial)):
+        was_kept, exists = self._destination.run_all(expiry, ("EXISTS", partial))
+        check_kept(partial, was_built, was_kept)
+        if not exists:
             return False
         if not self._destination.run(("RENAME" if self._replace else "RENAMENX", partial, name)):
             raise InvalidRequest(EXISTS)

@@ -6,11 +6,18 @@ from contextlib import suppress
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.redis_import.copier import Copier
-from raftkv.admin.redis_import.notes import leftover_notes, notes_after, notes_before, read_info
+from raftkv.admin.redis_import.notes import (
+    disconnection,
+    leftover_notes,
+    notes_after,
+    notes_before,
+    read_info,
+    writes_since,
+)
 from raftkv.admin.redis_import.source import Source
 from raftkv.admin.reporter import Reporter
 from raftkv.admin.transfer.database_loader import DatabaseLoader
-from raftkv.admin.transfer.destination import Destination
+from raftkv.admin.transfer.destination import Destination, check_own_databases
 from raftkv.admin.transfer.libraries import import_libraries
 from raftkv.admin.transfer.report import Report, Summary, counted_keys, explain_stop
 from raftkv.client.url import DATABASES
@@ -29,6 +36,9 @@ class PlainImport:
         self._target = target
         self._timeout_s = timeout_s
         self._databases = _choose_databases(source, only, admin.reporter)
+        if target is None:
+            check_own_databases(admin.servers, self._databases)
+        self._is_whole = only is None
         self._info = read_info(source)
         admin.reporter.note(*notes_before(self._info))
         _note_leftovers(source, admin, only, target, timeout_s)
@@ -39,16 +49,25 @@ class PlainImport:
         with reporter.progress("importing") as progress:
             report = Report(reporter, sum(self._databases.values()), progress)
             _report_other_content(source, report)
+            if reason := disconnection(self._info):
+                report.problem(reason)
             libraries = source.libraries(source.optional("FUNCTION", "LIST") or ())
             import_libraries([*libraries.values()], self._admin, self._timeout_s, report, replace=replace)
             for number in self._databases:
                 self._copy_database(number, report, replace)
+            self._report_changes(report)
         return report.summary
 
-    def note_changes(self) -> None:
-        """Note what the copy may lack, because the source has changed meanwhile or has denied a command."""
-        self._admin.reporter.note(*notes_after(self._source, self._info))
-        self._admin.reporter.note(*self._source.denials.take_notes())
+    def _report_changes(self, report: Report) -> None:
+        """Report what the copy may lack, because the source has changed meanwhile or has denied a command."""
+        source, before, note = self._source, self._info, self._admin.reporter.note
+        with suppress(RaftkvError):
+            now = read_info(source)
+            note(*notes_after(now, before))
+            if reason := writes_since(source, now, before):
+                # The counts include the writes to other databases, and on a replica the deletions of expired keys.
+                (report.problem if self._is_whole and now["role"] != "slave" else note)(reason)
+        note(*source.denials.take_notes())
 
     def _copy_database(self, number: int, report: Report, replace: bool) -> None:
         into = number if self._target is None else self._target

@@ -3,6 +3,7 @@
 ::
 
     export           copies a cluster, and writes its keys
+    left_out         counts what an export lacks
     file_import      writes a checked file to a cluster
     records          `Record`, the form of a key that all other modules exchange
     stream_state     the counters and consumer groups in a stream's record

@@ -68,6 +68,7 @@ class CheckedFile:
         self._stream: StreamContent | None = None
         self.remarks: list[Unsupported | Note] = []
         self.libraries: list[bytes] = []
+        self.databases: set[int] = set()
 
     @property
     def keys(self) -> int:
@@ -95,6 +96,8 @@ class CheckedFile:
                     command = self._reporter.hint(Hint.IMPORT_REDIS, "URL")
                     hint = f"; `{command}` copies the other keys from a running server"
                 raise BadFile(f"{error}{hint}", item.line, item.key) from error
+            if item.type != REGISTRY:
+                self.databases.add(item.db)
             if unfinished is None:
                 hashed = hash(_identity(item))
                 self._hashes[hashed % _BUCKETS].append(hashed)

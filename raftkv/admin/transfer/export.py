@@ -14,6 +14,7 @@ from raftkv.admin.cluster import Admin
 from raftkv.admin.reporter import Progress
 from raftkv.admin.sharding.copies import Check, copy_groups
 from raftkv.admin.transfer.json_lines import MARKER, VERSION, to_line
+from raftkv.admin.transfer.left_out import left_out
 from raftkv.admin.transfer.libraries import omitted_libraries
 from raftkv.admin.transfer.records import Record
 from raftkv.admin.transfer.resp_export import RespExport
@@ -100,6 +101,8 @@ def write_export(
     else:
         records = chain.from_iterable(records_of(snapshot, db, wanted) for snapshot in snapshots)
         _write_lines(output, records, count_key, show)
+        for tasks in left_out(snapshots, ["tasks"]) if db is None and wanted is None else ():
+            warnings.append(f"the export leaves out the cluster's {tasks}; a backup has them")
     if wanted is None and (form != "resp" or db is not None):
         warnings += omitted_libraries(snapshots)
     output.flush()

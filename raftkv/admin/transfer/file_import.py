@@ -11,6 +11,7 @@ from raftkv.admin.cluster import Admin
 from raftkv.admin.sharding.groups import find_groups, require_serving
 from raftkv.admin.transfer.checked_file import CheckedFile
 from raftkv.admin.transfer.database_loader import DatabaseLoader
+from raftkv.admin.transfer.destination import check_own_databases
 from raftkv.admin.transfer.leftovers import LEFTOVER_ADVICE, count_keys
 from raftkv.admin.transfer.libraries import import_libraries
 from raftkv.admin.transfer.records import Note
@@ -25,6 +26,8 @@ _BATCHES_IN_FLIGHT: Final = 3
 def load_file(admin: Admin, checked: CheckedFile, timeout_s: float, *, is_rdb: bool, replace: bool) -> Summary:
     """Import `checked`, with `timeout_s` for each batch. Raises `ImportStopped` if that ends halfway."""
     target, to_registry = checked.db, checked.to_registry
+    if target is None:
+        check_own_databases(admin.servers, checked.databases)
     if not (target or to_registry):
         require_serving(find_groups(admin), "nothing was imported")
     databases = range(DATABASES) if target is None else [target]

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftkv.admin.sharding.keys import revisions_of
-from raftkv.admin.transfer.records import Element, Record
+from raftkv.admin.transfer.records import PART_ELEMENTS, Element, Record
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError
 
@@ -27,7 +27,7 @@ def keys_with_prefix(client: Client[bytes], prefix: bytes) -> list[bytes]:
 
 
 def read_keys(client: Client[bytes], keys: Sequence[bytes], db: int, *, with_ttls: bool) -> Iterator[Record]:
-    """Yield a record for each of `keys` that exists. Records have no consumer groups and no TTLs of fields."""
+    """Yield a record for each of `keys` that exists. Records have no consumer groups."""
     for at in range(0, len(keys), _PIPELINE_KEYS):
         some, pipeline = keys[at : at + _PIPELINE_KEYS], client.pipeline()
         for key in some:
@@ -39,6 +39,8 @@ def read_keys(client: Client[bytes], keys: Sequence[bytes], db: int, *, with_ttl
         for key, value, expires_at_ms in zip(some, values, times, strict=True):
             if isinstance(value, ReplyError) and value.code == "WRONGTYPE":
                 record = _read_by_type(client, key)
+                if with_ttls and record is not None and record.type == "hash":
+                    record = _with_field_ttls(client, record)
             elif isinstance(value, RaftkvError):
                 raise value
             else:
@@ -60,6 +62,22 @@ def _read_by_type(client: Client[bytes], key: bytes) -> Record | None:
                 raise
         else:
             return Record(key, type=kind, elements=tuple(elements)) if elements or kind == "stream" else None
+
+
+def _with_field_ttls(client: Client[bytes], record: Record) -> Record | None:
+    """Return the hash `record` with the expiry times of its fields, and without those that are gone by now."""
+    fields: list[Element] = []
+    for at in range(0, len(record.elements), PART_ELEMENTS):
+        some = record.elements[at : at + PART_ELEMENTS]
+        try:
+            times = client.execute("HPEXPIRETIME", record.key, "FIELDS", len(some), *(field[0] for field in some))
+        except ReplyError as error:
+            if error.code != "WRONGTYPE":  # otherwise the hash was replaced
+                raise
+            return None
+        fields += (one if ms == -1 else (*one, b"%d" % ms) for one, ms in zip(some, times, strict=True) if ms != -2)
+    record.elements = tuple(fields)
+    return record if fields else None
 
 
 def _elements(client: Client[bytes], key: bytes, kind: str) -> Sequence[Element]:

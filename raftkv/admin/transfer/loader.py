@@ -16,7 +16,7 @@ from typing import Any
 
 from raftkv.admin.sharding.keys import is_cross_slot, revisions_of
 from raftkv.admin.transfer.comparison import are_equal, is_equal
-from raftkv.admin.transfer.destination import EXISTS, KEY_ERRORS, Destination, partial_name
+from raftkv.admin.transfer.destination import EXISTS, KEY_ERRORS, Destination, check_kept, partial_name
 from raftkv.admin.transfer.records import REGISTRY, SCALARS, Record
 from raftkv.admin.transfer.report import Report, key_name
 from raftkv.admin.transfer.write_commands import (
@@ -168,9 +168,10 @@ class Loader:
                 else:
                     self._report.failed(key, EXISTS, self._db)
                 return
-            self._destination.build(partial, collection_commands(partial, first, parts))
+            was_built = self._destination.build(partial, collection_commands(partial, first, parts))
             publish = [expiry, (b"EXISTS", partial), (rename, partial, key), (b"DEL", partial)]
-            _, exists, renamed, _ = self._transaction(publish)
+            was_kept, exists, renamed, _ = self._transaction(publish)
+            check_kept(partial, was_built, was_kept)
             if exists and isinstance(renamed, ReplyError):
                 raise renamed
         except (ReplyError, InvalidRequest, KeyboardInterrupt) as error:

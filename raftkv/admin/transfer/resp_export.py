@@ -7,9 +7,10 @@ half-way, its remaining parts would create a permanent key.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import IO, Final
+from typing import IO
 
 from raftkv.admin.transfer.destination import Request
+from raftkv.admin.transfer.left_out import left_out
 from raftkv.admin.transfer.libraries import exported_libraries
 from raftkv.admin.transfer.records import REGISTRY, Record
 from raftkv.admin.transfer.report import counted_keys, key_name
@@ -17,20 +18,7 @@ from raftkv.admin.transfer.resp_streams import stream_requests
 from raftkv.admin.transfer.snapshot import KeyFilter, Snapshot, keyspace_of, records_of
 from raftkv.admin.transfer.write_commands import collection_commands, set_command
 from raftkv.client.replies import encode_request
-from raftkv.kv.acl.users import USERS
-from raftkv.kv.coordination import rows, task_namespaces
 from raftkv.kv.keyspace import Keyspace
-from raftkv.kv.shards.state import SHARDS_ROW, decode_state
-from raftkv.slots import HOME_SLOT
-
-_LEFT_OUT: Final = {
-    "registry keys": [rows.REGISTRY_KEYS],
-    "tasks": [namespace.tasks for namespace in task_namespaces.ALL],
-    "locks": [rows.LOCKS],
-    "leases": [rows.LEASES],
-    "users": [USERS.prefix],
-}
-"""What a cluster holds besides keys, and the prefixes of its rows."""
 
 
 class RespExport:
@@ -61,8 +49,8 @@ class RespExport:
     def warnings(self) -> Iterator[str]:
         """Yield what `write` has left out, and what not every Redis server can hold."""
         yield from self._conflicts
-        if self._is_whole and (left_out := ", ".join(self._left_out())):
-            yield f"the export for Redis leaves out the cluster's {left_out}"
+        if self._is_whole and (kinds := ", ".join(left_out(self._snapshots))):
+            yield f"the export for Redis leaves out the cluster's {kinds}"
         if self._last_with_field_ttls is not None:
             db, key = self._last_with_field_ttls
             yield (
@@ -105,15 +93,6 @@ class RespExport:
         if part.type == "hash" and not is_counted and any(len(field) > 2 for field in part.elements):
             self._keys_with_field_ttls += 1
             self._last_with_field_ttls = part.db, part.key
-
-    def _left_out(self) -> Iterator[str]:
-        for snapshot in self._snapshots:
-            shards = decode_state(snapshot.get(SHARDS_ROW))
-            if shards is not None and HOME_SLOT not in shards.slots:
-                continue
-            for name, prefixes in _LEFT_OUT.items():
-                if count := sum(snapshot.count(prefix, rows.prefix_end(prefix)) for prefix in prefixes):
-                    yield f"{name} ({count:,})"
 
 
 def _encode(request: Request) -> bytes:

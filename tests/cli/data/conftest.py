@@ -23,8 +23,8 @@ def target(node):
 def cli(target):
     """A function that runs a command and checks its exit code."""
 
-    def run(*arguments, stdin=None, code=0, login=""):
-        words = [*map(str, arguments), "--server", f"raftkv://{login}{target.address}?timeout=60"]
+    def run(*arguments, stdin=None, code=0, login="", path=""):
+        words = [*map(str, arguments), "--server", f"raftkv://{login}{target.address}{path}?timeout=60"]
         result = CliRunner().invoke(main, words, input=stdin, catch_exceptions=False)
         assert result.exit_code == code, result.stderr
         return result

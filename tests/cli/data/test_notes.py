@@ -1,4 +1,4 @@
-"""A plain import notes why its copy may be wrong, and still exits with 0 and deletes nothing."""
+"""A plain import says why its copy may be wrong, and deletes nothing."""
 
 import re
 import time
@@ -11,6 +11,7 @@ from raftkv.errors import Unavailable
 from raftkv_cli.devcluster.processes import HOST
 from tests.cli.follow.sides import Sides, running_sides
 from tests.e2e.redis_data import contents, running_redis
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -21,9 +22,9 @@ def sides(tmp_path):
         yield both
 
 
-def notes(sides):
+def notes(sides, code=0):
     result = sides.run_import("--replace")
-    assert result.exit_code == 0, result.output
+    assert result.exit_code == code, result.output
     return result.stderr
 
 
@@ -38,15 +39,33 @@ def test_keys_of_an_earlier_import_are_noted_even_if_their_database_is_now_empty
     assert contents(sides.target).keys() == {(0, b"paid"), (3, b"jobs")}
 
 
-def test_a_replica_writes_and_evictions_are_noted(sides, tmp_path, monkeypatch):
+def test_a_replica_without_its_primary_is_copied_but_fails_the_import(sides, tmp_path):
+    sides.change("SET k 1", "CONFIG SET repl-diskless-sync-delay 0")
     with running_redis(tmp_path, "--replicaof", HOST, sides.source.address.partition(":")[2]) as replica:
-        assert "replica" in notes(Sides(replica, sides.target))
-    sides.change("SET k 1", "CONFIG SET maxmemory-policy allkeys-random maxmemory 1", "PING", "CONFIG SET maxmemory 0")
-    assert "evicted" in notes(sides)
+        wait_until("the replica is connected", lambda: b"master_link_status:up" in replica.call("INFO"))
+        assert "may lag" in notes(Sides(replica, sides.target))
+        replica.call("CONFIG", "SET", "masterauth", "wrong")
+        sides.change("CONFIG SET requirepass other", "CLIENT KILL TYPE replica")
+        wait_until("the replica is disconnected", lambda: b"master_link_status:down" in replica.call("INFO"))
+        sides.target.call("FLUSHALL")
+        assert "not connected" in notes(Sides(replica, sides.target), code=1)
+    assert sides.target.call("GET", "k") == b"1"
+
+
+def test_writes_during_the_import_fail_it_unless_they_may_be_to_another_database(sides, monkeypatch):
     sides.change("SET k 1")
     run = Copier.run
     monkeypatch.setattr(Copier, "run", lambda copier: run(copier) or sides.change("INCR k"))
+    assert "INCR" in notes(sides, code=1)
+    assert sides.target.call("GET", "k") == b"1"
+    sides.url += "/0"
     assert "INCR" in notes(sides)
+
+
+def test_evictions_are_noted(sides, monkeypatch):
+    sides.change("SET k 1", "CONFIG SET maxmemory-policy allkeys-random maxmemory 1", "PING", "CONFIG SET maxmemory 0")
+    assert "evicted" in notes(sides)
+    sides.change("SET k 1")
     evict = "CONFIG SET maxmemory 1", "PING", "CONFIG SET maxmemory 0"
     monkeypatch.setattr(Copier, "run", lambda copier: sides.change(*evict))
     assert "evicted 1 key during the import" in notes(sides)

@@ -182,6 +182,7 @@ def test_what_redis_cannot_hold_is_counted(make_node):
         node.client.execute("ACL", "SETUSER", "shop")
         with raftkv.Lock(node, "held"):
             exported = CliRunner().invoke(main, arguments)
+        assert "tasks (1)" in CliRunner().invoke(main, ["export", "--server", node.url]).stderr
     assert (exported.exit_code, exported.stdout_bytes) == (0, b"")
     assert "registry keys (1), tasks (1), locks (1), leases (1), users (1)" in exported.stderr
 

@@ -31,6 +31,13 @@ def test_get_shows_every_type(cli, target, write, text, value):
     assert cli("get", "k").stdout == cli("get", "k", "--db", 1).stdout == text
 
 
+def test_the_json_of_a_hash_keeps_the_ttls_of_its_fields(cli, target):
+    target.pipeline([("HSET", "k", "short", 1, "lasting", 2), ("HPEXPIREAT", "k", 1 << 42, "FIELDS", 1, "short")])
+    cli("import", "-", "--db", 1, stdin=cli("get", "k", "--json").stdout)
+    _, times = target.pipeline([("SELECT", 1), ("HPEXPIRETIME", "k", "FIELDS", 2, "short", "lasting")])
+    assert times == [1 << 42, -1]
+
+
 def test_get_shows_a_replicated_dict(cli, node):
     """Its values are JSON."""
     raftkv.ReplicatedDict(node, "settings").update(colour="blue", sizes=[1, 2])

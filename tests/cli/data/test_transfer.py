@@ -5,7 +5,8 @@ import json
 import pytest
 
 import raftkv
-from raftkv.admin.transfer import records
+from raftkv.admin.servers import names_database
+from raftkv.admin.transfer import destination, records
 from raftkv.admin.transfer.loader import Loader
 from raftkv.admin.transfer.snapshot import Snapshot
 from tests.cli.data.samples import TEXTS
@@ -53,6 +54,41 @@ def test_an_export_replaces_a_file_only_when_asked_and_complete(cli, tmp_path):
     assert [each.read_text() for each in tmp_path.iterdir()] == ["old"]
     cli("export", path, "--replace")
     assert cli("import", path).stdout == "copied 0 keys\n"
+
+
+def test_an_import_for_database_0_does_not_overwrite_another_instead(cli, target):
+    cli("put", "k", "exported", "--db", 1)
+    export = cli("export", path="/1").stdout
+    cli("put", "k", "newer", "--db", 1)
+    assert "--db" in cli("import", "-", "--replace", stdin=export, path="/0", code=2).stderr
+    cli("import", "-", "--db", 0, stdin=export, path="/0")
+    assert [cli("get", "k", "--db", db).stdout for db in (0, 1)] == ["exported", "newer"]
+    assert "2 already there" in cli("import", "-", stdin=cli("export", path="/0").stdout, path="/0").stdout
+
+
+def test_a_url_names_a_database_in_its_path_or_options():
+    assert all(map(names_database, ["raftkv://a:1/0", "raftkv://u:p@a,b?timeout=1&db=0", "raftkv+unix:///s?db=0"]))
+    assert not any(map(names_database, ["a:1,b:2", "raftkv://a/", "raftkv://a?tls_ca=/ca", "raftkv+unix:///run/0"]))
+
+
+@pytest.mark.parametrize("lost_after", [b"a", b"b"])
+def test_a_partial_copy_that_has_expired_stops_the_import(cli, target, monkeypatch, lost_after):
+    """As when the import is suspended for longer than the TTL of a partial copy."""
+    lines = [{"key": "jobs", "type": "list", "value": [job], "more": job == "a"} for job in "ab"]
+    text = "\n".join(map(json.dumps, lines))
+
+    def batches_with_a_pause(requests):
+        for request in requests:
+            yield [request]
+            if request[-1] == lost_after:
+                target.call("DEL", request[1])
+
+    with monkeypatch.context() as patch:
+        patch.setattr(destination, "in_batches", batches_with_a_pause)
+        assert "run it again" in cli("import", "-", stdin=text, code=1).stderr
+    assert not target.call("EXISTS", "jobs")
+    cli("import", "-", stdin=text)
+    assert target.call("LRANGE", "jobs", 0, -1) == [b"a", b"b"]
 
 
 def test_an_invalid_file_changes_nothing(cli, target):
