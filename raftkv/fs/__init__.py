@@ -20,6 +20,7 @@ It runs in the client, on ordinary commands. docs/internals/file-system.md expla
     journal.py      applies those commands atomically, however many they are
     content.py      uploads and reads the chunks of files
     leases.py       keeps the content of open files from expiring
+    purge.py        waits for the content of deleted files to expire
     sources.py      from a URL and options to a client, also in another process
     store.py        the client, and the requests that the other modules send
     layout.py       keys and the format of directory entries

@@ -13,6 +13,7 @@ from raftkv.admin.completion import POLL_S
 from raftkv.admin.sharding.groups import at_group, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
+from raftkv.fs.purge import await_deleted_content
 from raftkv.history.protocol import COMMAND
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.versions import MACHINE_VERSION
@@ -38,7 +39,7 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
     """Purge the cluster of `status`, with all its groups."""
     groups = find_groups(admin, status)
     result = Purge(failed={group.name: group.problem for group in groups if group.status is None})
-    result.left += _purge_machines(admin)
+    result.left += _await_files(admin) + _purge_machines(admin)
     parts = [(f"{group.name}/", at_group(admin, group), group.status) for group in groups if group.status]
     for prefix, members, found in parts if groups else [("", admin, status)]:
         left = [_compact_changes(members, found)]
@@ -52,6 +53,22 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
                 result.failed[prefix + node.name] = str(error)
         result.left += (each for each in dict.fromkeys(left) if each and each not in result.left)
     return result
+
+
+def _await_files(admin: Admin) -> list[str]:
+    """Wait for the content of deleted files to expire, and describe what is left."""
+    left = []
+    for database in range(DATABASES):
+        try:
+            with admin.client(db=database) as client:
+                if await_deleted_content(client):
+                    left.append(
+                        f"the content of deleted files in database {database}: a program still has them open, or an "
+                        "import has not finished; purge again afterwards"
+                    )
+        except RaftkvError as error:
+            return [*left, f"the content of any deleted files: {error}"]
+    return left
 
 
 def _purge_machines(admin: Admin) -> list[str]:
