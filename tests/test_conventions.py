@@ -83,6 +83,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
     "raftkv/server/client_socket.py": "it makes a Unix socket, which holds no data",
     "raftkv/testing/ages.py": "it asks how old an application's data directory is",
+    "raftkv/fs/local_tree.py": "it lists the local files that a user uploads",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
     "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
     "raftkv/backup/hashes.py": "it resolves the path of the backups, for a report",
