@@ -66,6 +66,10 @@ class Backend(Resolver):
             "it in the other process"
         )
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Load the backend of a `Registry` that release 0.2.0 has pickled, which holds a URL."""
+        Backend.__init__(self, state["_source"], "Registry")
+
     def for_own_threads(self) -> Self:
         """Return a backend that does not count as the program holding its embedded node."""
         return self if self.node is None else type(self)(for_own_threads(self.node), self._owner)
@@ -171,7 +175,7 @@ class AsyncBackend(Backend):
 class _KeepsArguments:
     """Records the arguments that follow the source. As a separate base, it leaves the subclasses their signatures."""
 
-    _arguments: tuple[tuple[object, ...], dict[str, Any]]
+    _arguments: tuple[tuple[object, ...], dict[str, Any]] = (), {}
 
     def __new__(cls, *args: object, **named: object) -> Self:
         made = super().__new__(cls)

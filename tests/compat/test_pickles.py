@@ -56,7 +56,7 @@ def check(kind, made, url):
             assert made.leader() is None
         case ["Registry"]:
             made.put("key", b"value")
-            assert made.delete("key")
+            assert pickle.loads(pickle.dumps(made)).delete("key")  # noqa: S301
         case ["file system"]:
             made.pipe("/file", b"contents")
             assert made.cat("/file") == b"contents"
@@ -64,11 +64,12 @@ def check(kind, made, url):
             assert (kind, type(made), made.code) == ("error", raftkv.ReplyError, "WRONGTYPE")
 
 
-@pytest.mark.parametrize("release", [*COMMITS][2:])
+@pytest.mark.parametrize("release", [*COMMITS][1:])
 def test_the_objects_of_a_release_work_after_unpickling(release, address):
-    """Objects can be pickled from 0.3.0 on."""
+    """0.2.0 could pickle only a registry and errors."""
     pickles = json.loads((DATA / release / "pickles.json").read_text())
-    assert pickles.keys() > CALLS.keys()
+    assert "Registry" in pickles
+    assert release == "0.2.0" or pickles.keys() > CALLS.keys()
     for kind, text in pickles.items():
         made = pickle.loads(text.replace(PICKLED_ADDRESS, address).encode("latin-1"))  # noqa: S301
         check(kind, made, f"raftkv://{address}")

@@ -1,4 +1,4 @@
-"""Records the pickles of every kind of object that a release from 0.3.0 on can pickle."""
+"""Records the pickles of every kind of object that a release from 0.2.0 on can pickle."""
 
 import json
 import pickle
@@ -31,6 +31,8 @@ MAKERS = {
     "file system": lambda: raftkv.fs.FileSystem(URL),
     "error": lambda: raftkv.ReplyError("WRONGTYPE no"),
 }
+if raftkv.__version__ == "0.2.0":
+    MAKERS = {kind: MAKERS[kind] for kind in ("Registry", "error")}
 
 if __name__ == "__main__":
     # Protocol 0 is text, in which a test can replace the address.
