@@ -11,6 +11,7 @@ import threading
 from raftkv.objects.syncobj import SyncObj, SyncObjConf, SyncObjException, replicated
 from tests.compat.nodes import DEADLINE_S, wait_until
 from tests.compat.programs import PASSWORD
+from tests.compat.release import MACHINE_VERSIONS
 
 _PAUSE_S = 0.05
 
@@ -19,7 +20,12 @@ class Counts(SyncObj):
     """One counter for each program."""
 
     def __init__(self, journal, address, partners):
-        conf = SyncObjConf(journalFile=journal if address else None, password=PASSWORD, dynamicMembershipChange=True)
+        conf = SyncObjConf(
+            journalFile=journal if address else None,
+            password=PASSWORD,
+            dynamicMembershipChange=True,
+            maxMachineVersion=max(MACHINE_VERSIONS.values()),
+        )
         super().__init__(address, partners, conf)
         self.counts = {}
 
