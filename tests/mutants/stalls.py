@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftkv.kv.replies import Failure
 from raftkv.router.frontend.transaction_quota import TransactionQuota
 from raftkv.router.overload.input_budget import InputBudget
-from raftkv.router.replicated import pops, session
+from raftkv.router.replicated import pops, script_pops, session
 from raftkv.router.replicated.script_pops import ScriptPops
 from raftkv.router.write_run import WriteRun
 from raftkv.sim.swarm import Rates
@@ -34,7 +34,7 @@ _HALF_READ = Checks((test_input_budget.test_half_read_requests_that_fill_the_bud
 @plant("pop-delivery", by=_LOST_POPS)
 def pops_time_out(patch: pytest.MonkeyPatch) -> None:
     """A pop in the log is answered UNCERTAIN at its deadline."""
-    patch.setattr(session, "is_pop", lambda command, script_pops: False)
+    patch.setattr(session, "is_pop", lambda command, scripts: False)
 
 
 @plant("pop-delivery", by=_LOST_POPS)
@@ -56,7 +56,7 @@ def an_overdue_pop_is_refused(patch: pytest.MonkeyPatch) -> None:
 )
 def pops_in_transactions_time_out(patch: pytest.MonkeyPatch) -> None:
     """A transaction is never taken for a pop."""
-    patch.setattr(pops, "holds_pop", lambda commands, script_pops: False)
+    patch.setattr(pops, "holds_pop", lambda commands, scripts: False)
 
 
 @plant(
@@ -71,6 +71,12 @@ def scripts_time_out(patch: pytest.MonkeyPatch) -> None:
 def a_script_that_timed_out_is_resent(patch: pytest.MonkeyPatch) -> None:
     """It found no job at first, and takes one under the next leader."""
     patch.setattr(session.PendingBatch, "_blank", lambda batch, places: None)
+
+
+@plant("pop-delivery", by=Checks((test_script_pops.test_a_lock_release_times_out_on_the_leader_and_on_a_follower,)))
+def every_script_that_removes_waits(patch: pytest.MonkeyPatch) -> None:
+    """Its client gives up and resends it, although its reply holds nothing that could be lost."""
+    patch.setattr(script_pops, "may_return_data", lambda source: True)
 
 
 @plant("load-waits", by=Checks((partial(test_waiting.test_time_in_a_moving_queue_does_not_count, {}),)))

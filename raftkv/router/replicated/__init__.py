@@ -6,6 +6,8 @@
     session.py         this node's write session: the queue, sequence numbers, retries and timeouts
     pops.py            the writes that wait for their outcome instead of timing out
     script_pops.py     which scripts are among them
+    script_text.py     what a script's text says about that
+    lua_results.py     whether a script may return stored data
     encoded_size.py    the limit on the size of a write once it is encoded
     sender.py          sends session batches to the proposer or to the leader
     proposer.py        on the leader, turns the session batches of all nodes into log entries

@@ -1,51 +1,34 @@
 """Decides whether a script is a pop (pops.py).
 
 A script that only counts must time out: its client would otherwise give up first, resend it, and have it applied twice.
-So a script is a pop only if it removes something. The leader knows that from the calls of its dry run. Otherwise the
-script's text decides, which errs towards waiting.
+So a script is a pop only if it removes something, and may return stored data. The leader knows the first from the calls
+of its dry run. Otherwise the script's text decides, which errs towards waiting.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftkv.kv import libraries, script_cache
-from raftkv.kv.command import Kind, Read
+from raftkv.kv.command import Read
 from raftkv.kv.commands.functions import CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import Eval, Mode
-from raftkv.kv.commands.table import find_spec
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply
 from raftkv.router.interfaces import ReplicaInterface
-from raftkv.router.replicated.pops import POP_NAMES, REMOVAL_NAMES, holds_pop
+from raftkv.router.replicated.lua_results import may_return_data
+from raftkv.router.replicated.pops import holds_pop
+from raftkv.router.replicated.script_text import may_remove
 
 _REMEMBERED: Final = 1_000
-_TOKENS: Final = re.compile(rb"""(?:["']|\[\[)([a-z]{3,24})(?:["']|\]\])|\)""")
-"""A string that may name a command, or the end of a call."""
-_COMPUTED_CALL: Final = re.compile(rb"""redis\.p?call\s*\(\s*+(?!["'][\w.]+["']\s*[,)])""")
-"""A call whose command is not a plain string."""
-_OUT_OF_ORDER: Final = re.compile(rb"\b(?:function|for|while|repeat)\b")
 
 
-def text_may_pop(source: bytes) -> bool:
-    """Return whether the Lua `source` names a pop, may read and then remove, or computes the name of a command."""
-    source = source.lower()
-    if _COMPUTED_CALL.search(source):
-        return True
-    has_read = has_removed = in_set = False
-    for token in _TOKENS.finditer(source):
-        word = token[1]
-        if word is None:
-            in_set = False
-        elif word in POP_NAMES or (in_set and word == b"get") or (has_read and word in REMOVAL_NAMES):
-            return True
-        else:
-            in_set |= word == b"set"
-            has_removed |= word in REMOVAL_NAMES
-            has_read |= (spec := find_spec(word)) is not None and spec.kind is Kind.READ
-    return has_read and has_removed and _OUT_OF_ORDER.search(source) is not None
+class _Verdict(NamedTuple):
+    """What a script's text says."""
+
+    may_remove: bool
+    may_return_data: bool
 
 
 class _LibraryOf(Read, frozen=True, array_like=True, gc=False):
@@ -78,25 +61,29 @@ class ScriptPops:
     def __init__(self, replica: ReplicaInterface, calls_of: Callable[[Eval], list[bytes]]) -> None:
         self._replica = replica
         self._calls_of = calls_of
-        self._by_sha: dict[bytes, bool] = {}
+        self._by_sha: dict[bytes, _Verdict] = {}
 
     def pops(self, script: Eval) -> bool:
         """Return whether this node's dry run of `script` has popped; without one, whether it may pop."""
-        runs = self._calls_of(script)
-        return any(holds_pop(calls, self.may_pop) for calls in runs) if runs else self.may_pop(script)
+        if not (runs := self._calls_of(script)):
+            return self.may_pop(script)
+        return self._judge(script).may_return_data and any(holds_pop(calls, self.may_pop) for calls in runs)
 
     def may_pop(self, script: Eval) -> bool:
         """Return whether `script` may pop on some state. One that this node does not have yet may."""
+        return all(self._judge(script))
+
+    def _judge(self, script: Eval) -> _Verdict:
         if script.mode is not Mode.RUN or type(script) is LoadLibraries:
-            return False
+            return _Verdict(may_remove=False, may_return_data=False)
         sha = self._read(_LibraryOf(script.name)) if type(script) is CallFunction else script.sha
         if sha not in self._by_sha:
             source = script.source or self._read(_SourceOf(sha))
             if not source:
-                return True
+                return _Verdict(may_remove=True, may_return_data=True)
             if len(self._by_sha) >= _REMEMBERED:
                 self._by_sha.clear()
-            self._by_sha[sha] = text_may_pop(source)
+            self._by_sha[sha] = _Verdict(may_remove(source), may_return_data(source))
         return self._by_sha[sha]
 
     def _read(self, read: Read) -> bytes:
