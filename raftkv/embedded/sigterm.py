@@ -2,6 +2,9 @@
 
 Only the main thread can set a Python handler. Any other thread uses `faulthandler`, whose native handler writes a
 traceback to a socket, and so wakes a thread that waits there. A handler that the program sets later replaces either.
+
+A handler that the program has set earlier is left alone, but it may not last: uvicorn ends by restoring the default, and
+raising the signal again. Nothing reports that change, except that the replaced handler is freed. So its finalizer installs ours.
 """
 
 from __future__ import annotations
@@ -11,7 +14,9 @@ import os
 import signal
 import socket
 import threading
+import weakref
 from collections.abc import Callable
+from contextlib import suppress
 
 from raftkv.forks import per_process
 
@@ -25,13 +30,15 @@ class SigtermHandler:
         self._before_death = before_death
         self._waker: socket.socket | None = None
         """The socket to which `faulthandler` writes, while that is in use."""
+        self._cancel_deferred: Callable[[], object] = lambda: None
 
     def install(self) -> None:
-        """Handle SIGTERM, unless the program handles or ignores it."""
+        """Handle SIGTERM. If the program handles or ignores it, wait until it has dropped its handler."""
         with _lock():
-            if signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
-                return
-            if threading.current_thread() is threading.main_thread():
+            if (handler := signal.getsignal(signal.SIGTERM)) != signal.SIG_DFL:
+                if callable(handler) and handler != self._handle:
+                    self._install_after(handler)
+            elif threading.current_thread() is threading.main_thread():
                 self.remove()
                 signal.signal(signal.SIGTERM, self._handle)
             elif self._waker is None:
@@ -40,9 +47,17 @@ class SigtermHandler:
                 threading.Thread(target=self._watch, args=(woken,), name="raftkv-sigterm", daemon=True).start()
                 faulthandler.register(signal.SIGTERM, self._waker, all_threads=False)
 
+    def _install_after(self, handler: object) -> None:
+        self._cancel_deferred()
+        with suppress(TypeError):  # it has no weak references
+            deferred = weakref.finalize(handler, self.install)
+            deferred.atexit = False
+            self._cancel_deferred = deferred.detach
+
     def remove(self) -> None:
         """Give SIGTERM its default effect again. Outside the main thread, a Python handler has to stay."""
         with _lock():
+            self._cancel_deferred()
             handler = signal.getsignal(signal.SIGTERM)
             if handler == self._handle and threading.current_thread() is threading.main_thread():
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)

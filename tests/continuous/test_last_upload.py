@@ -38,6 +38,12 @@ async def main():
         write_and_terminate()
 asyncio.run(main())
 """
+UNDER_A_HANDLER = """
+signal.signal(signal.SIGTERM, lambda *_: None)
+{start}
+signal.signal(signal.SIGTERM, signal.SIG_DFL)
+write_and_terminate()
+"""
 
 
 @pytest.fixture
@@ -89,8 +95,9 @@ def test_a_program_without_history_is_backed_up_at_its_exit(backups):
         ("node.start()\nwrite_and_terminate()", True),
         (f"{IN_THREAD}write_and_terminate()", False),
         (AS_UVICORN, False),
+        (UNDER_A_HANDLER.format(start="node.start()"), False),
     ],
-    ids=["main thread", "shared", "another thread", "asyncio"],
+    ids=["main thread", "shared", "another thread", "asyncio", "after the program's handler"],
 )
 def test_sigterm_kills_only_after_the_last_upload(backups, ending, shared):
     assert run(backups, ending, SELDOM | {"shared": shared}).returncode == -signal.SIGTERM
@@ -111,6 +118,16 @@ def test_the_last_close_removes_the_handler(tmp_path, backups):
             with restoring(None, tmp_path / "others"):
                 pass
             assert signal.getsignal(signal.SIGTERM) != signal.SIG_DFL
+        assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+
+
+def test_a_closed_node_does_not_succeed_the_programs_handler(backups):
+    previous = signal.signal(signal.SIGTERM, lambda *_: None)
+    try:
+        restoring(None, backups).start().close()
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
     finally:
         signal.signal(signal.SIGTERM, previous)
