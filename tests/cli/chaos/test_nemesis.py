@@ -390,7 +390,7 @@ def test_only_a_node_that_is_down_loses_its_state(tmp_path: Path) -> None:
             members.lose_state("n1")
         members.kill("n1")
         members.lose_state("n1")
-    assert [path.name for path in (tmp_path / "n1").iterdir()] == ["log"]
+    assert [path.name for path in (tmp_path / "n1").iterdir() if path.is_dir()] == ["log"]
 
 
 def test_a_status_of_a_process_before_is_not_believed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

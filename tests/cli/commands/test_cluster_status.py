@@ -22,7 +22,7 @@ def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> N
     """A removed leader that has no successor yet does not count as the leader."""
     node = NodeStatus("n1", "follower", 1, "127.0.0.1:1", "127.0.0.1:2", 1, 1, 1, None, 0)
     answer = msgspec.json.encode(ClusterStatus("c", "n3", 1, [node]))
-    monkeypatch.setattr(Admin, "_answers", lambda *arguments, timeout_s: iter([answer]))
+    monkeypatch.setattr(Admin, "_answers", lambda *arguments, timeout_s: iter([(node.client, answer)]))
     assert ADMIN.status().leader is None
     with pytest.raises(Unavailable, match="no leader at present"):
         ADMIN.leader_status()
@@ -31,7 +31,7 @@ def test_a_leader_that_was_removed_is_none(monkeypatch: pytest.MonkeyPatch) -> N
 def test_a_leader_whose_address_is_not_known_yet_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that has just started or moved hears from the leader before it has connected to it."""
     nodes = [NodeStatus("n2", "leader", 1, client, "h:2", 1, 1, 1, None, 0) for client in (None, "h:1", "h:1")]
-    replies = iter([msgspec.json.encode(ClusterStatus("c", "n2", 1, [node])) for node in nodes])
+    replies = iter([("h:1", msgspec.json.encode(ClusterStatus("c", "n2", 1, [node]))) for node in nodes])
     monkeypatch.setattr(Admin, "_answers", lambda *arguments, timeout_s: replies)
     assert ADMIN.leader_status().leader == "n2"
 

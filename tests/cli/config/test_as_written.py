@@ -65,7 +65,7 @@ def test_a_setting_below_cluster_is_no_member(file, before, after, code):
 def test_join_as_an_option_replaces_the_members_of_a_file(file):
     """That is how a node with an unchanged file rejoins after losing its data."""
     settings = settings_from(parsed(("node",), "--join", "127.0.0.1:7102", file=file))
-    assert (settings.cluster, settings.join) == (None, Address("127.0.0.1", 7102))
+    assert (settings.cluster, settings.join) == (None, (Address("127.0.0.1", 7102),))
 
 
 def test_the_check_knows_the_machine(file):
