@@ -62,7 +62,7 @@ def bootstrap(
     \b
     Examples:
       raftkv bootstrap --config prod/operator.toml
-      raftkv bootstrap --cluster n1=10.0.0.1:7101,n2=10.0.0.2:7101,n3=10.0.0.3:7101 --secret-file secret
+      raftkv bootstrap --cluster n1=a:7101,n2=b:7101,n3=c:7101 --secret-file key
     """
     # Imported here so that the other commands start without loading the server.
     from raftkv.admin.bootstrap import Bootstrap

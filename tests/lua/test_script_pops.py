@@ -10,7 +10,7 @@ from raftkv.router.replicated.script_text import may_remove
 from raftkv.router.replicated.session import LATE, NOTHING
 from raftkv.sim.env.interpreter import ADD, TAKE, TAKE_SHA, ScriptedInterpreter
 from tests.lua.scripting_leader import leader, settle
-from tests.router.writes.test_pops import POPS
+from tests.router.writes.pops import POPS
 
 TAKE_IF_ANY = b"if redis.call('LLEN', KEYS[1]) > 0 then return redis.call('LPOP', KEYS[1]) end"
 

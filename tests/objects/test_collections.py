@@ -11,7 +11,7 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedList, ReplicatedQueue, ReplicatedSet
-from raftkv.objects import base
+from raftkv.client.commands import Commands
 
 
 def test_a_counter_loses_nothing(node: Node) -> None:
@@ -146,6 +146,6 @@ def test_a_true_argument_of_get_waits_without_a_limit(node: Node, monkeypatch: p
         waits.append(wait_s)
         return (name, b"1") if len(waits) == 3 else None
 
-    monkeypatch.setattr(base.BlockingAdapter, "blpop", blpop)
+    monkeypatch.setattr(Commands, "blpop", blpop)
     assert jobs.get(True) == 1
     assert min(waits) > 1
