@@ -33,10 +33,11 @@ def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(ma
     assert start(1, trustCopy=code).add(sync=True, timeout=SECONDS) == 4
 
 
-def test_an_existing_cluster_starts_only_with_its_files(make, tmp_path):
+def test_an_existing_cluster_starts_only_with_its_files(make, tmp_path, monkeypatch):
     """Without them the node would found an empty cluster."""
     conf = {"own": addresses(1)[0], "journalFile": str(tmp_path / "journal")}
-    with capture_logs() as logs:
+    with capture_logs() as logs, monkeypatch.context() as patch:
+        patch.setattr("raftkv.objects.syncobj.engine._START_SECONDS", 0.01)  # the constructor would wait in vain
         empty = make(**conf, initialClusterState="existing")
         wait_until("the wait", lambda: any(event["event"] == "cluster_not_found" for event in logs), SECONDS)
     assert not empty.isReady()
