@@ -24,7 +24,7 @@ from raftkv.sim.env.network import SimNetwork
 from raftkv.sim.env.rng import FastRandom
 from raftkv.sim.environment import World
 from raftkv.sim.faults.full_disks import StateDrops
-from raftkv.sim.faults.membership import handle_orphans
+from raftkv.sim.faults.membership import handle_orphans, replace_awaited_voters
 from raftkv.sim.faults.plan import PlannedFault, PlanSubset, draw_plan, stream
 from raftkv.sim.faults.process import MAX_CLOCK_RATE
 from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, FaultScheduler
@@ -236,6 +236,7 @@ class Cluster:
             self.schedule.run_until(end_us)
         self._stop_programs()
         core = self.faults.end(self.checker.formed)
+        self.checker.on_configuration_committed = self._configuration_committed  # now every seed has an operator
         liveness = LivenessChecker(self.schedule, self.workload, self._operate)
         self.trace.note("all", "LIVENESS", "for the core", " ".join(node.name for node in core))
         first_ms = liveness.recover(core)
@@ -301,6 +302,7 @@ class Cluster:
     def _operate(self) -> None:
         """Do what operators must do during the liveness phase."""
         handle_orphans(self.faults)
+        replace_awaited_voters(self.faults)
         upgrade_refused(self.faults)
 
     def _outcome(self) -> PassedSeed:

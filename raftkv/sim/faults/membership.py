@@ -100,14 +100,9 @@ def allow_leases(context: FaultContext) -> None:
     """Enable lease reads. Retry every 100 ms, because a proposal may be lost with its leader."""
     for node in _leading(context):
         if not node.replica.raft.configuration.lease_reads:
-            node.run(lambda node=node: _allow_leases(node))  # type: ignore[misc]
+            propose_if_possible(node, Change(lease_reads=True))
     if not context.ended:
         context.schedule.after(100_000, lambda: allow_leases(context))
-
-
-def _allow_leases(node: SimNode) -> None:
-    with contextlib.suppress(Busy, Refused):
-        node.replica.propose_change(Change(lease_reads=True))
 
 
 def handle_orphans(context: FaultContext) -> None:
@@ -132,6 +127,26 @@ def handle_orphans(context: FaultContext) -> None:
         node.spare = node.repair is not None or node.replica.raft.last_index > 0
         node.kill()
         node.start()
+
+
+def replace_awaited_voters(context: FaultContext) -> None:
+    """Replace the wiped members once an old copy waits for one of them, which can never answer it."""
+    copies = [node.replica.raft.old_copy for node in context.nodes if node.serves]
+    awaited = {voter for copy in copies if copy is not None for voter in copy.silent()}
+    for node in _leading(context) if awaited and not context.left_out else ():
+        change = successors(node.replica.raft)
+        if awaited & {member.id for member in change.joining}:
+            propose_if_possible(node, change)
+
+
+def propose_if_possible(leader: SimNode, change: Change) -> None:
+    """Propose `change`, unless `leader` is busy with another one or no longer leads."""
+
+    def propose() -> None:
+        with contextlib.suppress(Busy, Refused):
+            leader.replica.propose_change(change)
+
+    leader.run(propose)
 
 
 def _some(rng: random.Random, names: tuple[str, ...]) -> tuple[Member, ...]:
