@@ -148,14 +148,6 @@ def test_a_promoted_standby_gives_up_a_vote_that_the_majority_needs():
         assert scene.configuration.voters == ("n1",)
 
 
-def test_a_killed_voter_keeps_its_vote_while_an_older_release_may_lead():
-    with running(3) as scene:
-        scene.join("n4", MemberKind.UNKNOWN)
-        scene.join("n5").kill()
-        scene.run(6_000)
-        assert "n5" in scene.configuration.voters
-
-
 def test_a_role_that_an_operator_gave_outlasts_a_restart():
     with running(1) as scene:
         visitors = scene.join("n2", standby=True), scene.join("n3")
@@ -258,22 +250,13 @@ def test_a_silent_reader_is_removed_soon_and_returns_by_itself():
         scene.until(lambda: scene.configuration.standbys == ("n2", "n3"))
 
 
-def test_a_silent_reader_stays_while_an_older_release_may_lead():
-    with running(1, remove_reader_after_ms=3_000) as scene:
-        scene.join("n2", MemberKind.UNKNOWN)
-        scene.join("n3", MemberKind.READER, standby=True).kill()
-        scene.run(5_000)
-        assert scene.configuration.standbys == ("n3",)
-
-
-@pytest.mark.parametrize(("kind", "standbys"), [(MemberKind.UNKNOWN, ("n4",)), (MemberKind.JOINED, ())])
-def test_a_stopped_voter_keeps_a_silent_reader_only_if_it_ran_an_older_release(kind, standbys):
+def test_a_stopped_voter_does_not_keep_a_silent_reader():
     with running(2, remove_reader_after_ms=3_000) as scene:
-        voter = scene.join("n3", kind)
+        voter = scene.join("n3", MemberKind.JOINED)
         scene.join("n4", MemberKind.READER, standby=True).kill()
         voter.kill()
         scene.run(8_000)
-        assert scene.configuration.standbys == standbys
+        assert scene.configuration.standbys == ()
 
 
 def test_silence_adds_up_across_restarts_without_the_time_between():
