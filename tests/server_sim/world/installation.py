@@ -2,7 +2,7 @@
 
 import asyncio
 import functools
-import importlib
+import importlib.util
 import sys
 import tempfile
 import typing
@@ -46,7 +46,7 @@ def install():
     for part in (clock, threads, sockets, disks):
         part.install()
     asyncio.run = lambda work: EventLoop().run_until_complete(work)
-    for name in _PRELOADED:
+    for name in filter(importlib.util.find_spec, _PRELOADED):  # an earlier release may lack a command
         importlib.import_module(name)
 
     from raftkv.net import resolver
