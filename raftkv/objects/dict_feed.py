@@ -14,7 +14,7 @@ from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_integer, as_is
 from raftkv.coordination.backend import Backend, waiting
-from raftkv.errors import ChangesMissed, HistoryCompacted, Unavailable, Uncertain
+from raftkv.errors import ChangesMissed, HistoryCompacted, ReplyError, Unavailable, Uncertain
 
 _RENEW_SECONDS: Final = 600.0
 """How often a watch asks for its feed again. The cluster keeps a feed for an hour."""
@@ -83,7 +83,7 @@ class FeedCursor:
 
 
 class CatchingUpCursor(FeedCursor):
-    """After a gap, and with `initial` also at the start, it reports all items of one moment.
+    """After a gap it reports the state of one moment: with `initial` all items, also at the start; else those that differ.
 
     A scan mixes moments, so the changes since its beginning are folded into it, up to the feed's end. That may take
     many requests. Each call of `catch_up` keeps its progress, so the caller's timeout may end between any two.
@@ -91,9 +91,9 @@ class CatchingUpCursor(FeedCursor):
 
     def __init__(self, key: bytes, *, initial: bool) -> None:
         super().__init__(key)
-        self.is_catching_up = initial
-        self._known: set[bytes] = set()
-        """The fields that the program may know of, and whose deletion it must learn."""
+        self.is_catching_up = self._reports_all = initial
+        self._known: dict[bytes, int | None] = {}
+        """The fields that the program may know of, each with the hash of the value that it knows, if that is certain."""
         self._copy: dict[bytes, bytes] | None = None
         self._scan: int | None = None
         """The cursor of the copy's next page; None after the last."""
@@ -103,29 +103,43 @@ class CatchingUpCursor(FeedCursor):
         """See `Cursor`."""
         if not self.is_catching_up:
             await super().start(backend)
-            await self._learn_fields(backend)
+            try:
+                await self._learn_items(backend)
+            except ReplyError as error:
+                if error.code != "NOPERM":  # following the feed needs no HSCAN
+                    raise
         items: list[Any] = []
         while self.is_catching_up:
             items = await self.catch_up(backend)
         return items
 
-    async def _learn_fields(self, backend: Backend) -> None:
-        cursor = 0
-        while True:
-            [scan] = CommandQueue().hscan_no_values(self._key, cursor, count=_PAGE_ITEMS).take()
-            cursor, fields = await backend.run(scan)
-            self._known.update(fields)
-            if not cursor:
-                return
+    async def _learn_items(self, backend: Backend) -> None:
+        """Note the items as of the cursor's position. The scan may see later values, so those count as uncertain."""
+        cursor, position, has_more = None, self._position, True
+        while cursor != 0:
+            cursor, page = await backend.run(self._page(cursor or 0))
+            self._known.update((field, hash(stored)) for field, stored in page.items())
+        try:
+            while has_more:
+                position, fields, has_more = await backend.run(self._names_since(position))
+                self._known |= dict.fromkeys(fields)
+        except HistoryCompacted:
+            self._known = dict.fromkeys(self._known)
+
+    def _page(self, cursor: int) -> AnyCommand:
+        return CommandQueue().hscan(self._key, cursor, count=_PAGE_ITEMS).take()[0]
+
+    def _names_since(self, position: int) -> AnyCommand:
+        return Command((b"RAFTKV.HWATCH", self._key, b"%d" % position, b"NAMES"), Kind.READ, as_is)
 
     def advance(self, reply: Any) -> list[Any]:
         """See `Cursor`."""
         changes, self.has_reported_all = super().advance(reply), False
         for field, stored in changes:
             if stored is None:
-                self._known.discard(field)
+                self._known.pop(field, None)
             else:
-                self._known.add(field)
+                self._known[field] = hash(stored)
         return changes
 
     async def after_gap(self, backend: Backend) -> None:
@@ -133,29 +147,43 @@ class CatchingUpCursor(FeedCursor):
         self.is_catching_up = True
 
     async def catch_up(self, backend: Backend, limit_s: float = math.inf) -> list[Any]:
-        """Take one step. The last returns deletions for the fields that have vanished, and all items."""
+        """Take one step. The last returns deletions for the fields that have vanished, and the items."""
         copy = self._copy
         if copy is None:
             self._position = await self._track(backend, limit_s)
             self._copy, self._scan, self._pages_since_fold = {}, 0, 0
         elif self._scan is not None and self._pages_since_fold < _PAGES_BETWEEN_FOLDS:
-            [scan] = CommandQueue().hscan(self._key, self._scan, count=_PAGE_ITEMS).take()
-            cursor, page = await backend.run(scan, limit_s)
+            cursor, page = await self._read_page(backend, self._scan, limit_s)
             copy |= page
             self._scan, self._pages_since_fold = cursor or None, self._pages_since_fold + 1
         elif await self._fold(backend, copy, limit_s):
             self._pages_since_fold = 0
             if self._scan is None:
-                vanished, self._known = self._known - copy.keys(), set(copy)
                 self._copy, self.is_catching_up, self.has_reported_all = None, False, True
-                return [*((field, None) for field in vanished), *copy.items()]
+                return self._changes_to(copy)
         return []
+
+    async def _read_page(self, backend: Backend, cursor: int, limit_s: float) -> Any:
+        try:
+            return await backend.run(self._page(cursor), limit_s)
+        except ReplyError as error:
+            if error.code != "NOPERM" or self._reports_all:
+                raise
+            self._copy, self.is_catching_up = None, False
+            raise ChangesMissed(
+                f"changes of the dict were missed, and catching up needs the permission for HSCAN: {error}"
+            ) from error
+
+    def _changes_to(self, copy: dict[bytes, bytes]) -> list[Any]:
+        """Repeating unchanged items could take a slow callback so long that the feed has the next gap."""
+        known, self._known = self._known, {field: hash(stored) for field, stored in copy.items()}
+        items = [item for item in copy.items() if self._reports_all or known.get(item[0]) != hash(item[1])]
+        return [*((field, None) for field in known if field not in copy), *items]
 
     async def _fold(self, backend: Backend, copy: dict[bytes, bytes], limit_s: float) -> bool:
         """Apply a page of the feed to `copy`. Return whether that led to a state which the hash had during the call."""
-        names: AnyCommand = Command((b"RAFTKV.HWATCH", self._key, b"%d" % self._position, b"NAMES"), Kind.READ, as_is)
         try:
-            end, fields, has_more = await backend.run(names, limit_s)
+            end, fields, has_more = await backend.run(self._names_since(self._position), limit_s)
             reply = await backend.run(self.request(0), limit_s) if fields else None
         except HistoryCompacted:
             self._copy = None

@@ -2,6 +2,7 @@
 
 import asyncio
 import queue
+from itertools import count
 
 import pytest
 
@@ -10,6 +11,7 @@ from raftkv import ReplicatedDict, aio
 from raftkv.kv.coordination import hash_feeds
 from raftkv.objects import Change, dict_feed
 from tests.objects.conftest import DEADLINE_SECONDS
+from tests.waiting import wait_until
 
 
 @pytest.fixture
@@ -84,6 +86,60 @@ def test_on_change_catches_up_and_reports_the_deletion_of_an_earlier_key(node, i
         replace_whole(node, items, later=2)
         found = [changes.get(timeout=DEADLINE_SECONDS) for _ in range(2)]
     assert found == [Change("earlier", None, True), Change("later", 2, False)]
+
+
+def changes_until(changes, last_key):
+    found = {}
+    while last_key not in found:
+        change = changes.get(timeout=DEADLINE_SECONDS)
+        found[change.key] = change.value
+    return found
+
+
+def test_on_change_repeats_no_unchanged_item_after_a_gap(node, items):
+    items.update(same=1, changed=1, reported=1)
+    changes = queue.SimpleQueue()
+    with items.on_change(changes.put):
+        items["reported"] = 2
+        assert changes_until(changes, "reported") == {"reported": 2}
+        for value in (2, 3):
+            replace_whole(node, items, same=1, reported=2, changed=value, end=value - 1)
+            found = [changes.get(timeout=DEADLINE_SECONDS) for _ in range(2)]
+            assert {change.key: change.value for change in found} == {"changed": value, "end": value - 1}
+        items["last"] = 1
+        assert changes_until(changes, "last") == {"last": 1}
+
+
+@pytest.mark.parametrize("gap_step", [1, 3])
+def test_a_change_that_only_the_first_scan_has_seen_is_reported_after_a_gap(node, items, monkeypatch, gap_step):
+    steps, run, changes = count(1), dict_feed.Backend.run, queue.SimpleQueue()
+
+    async def run_and_write(backend, *arguments):
+        reply, step = await run(backend, *arguments), next(steps)
+        if step == 1:
+            items["early"] = 1
+        if step == gap_step:
+            replace_whole(node, items, early=1)
+        return reply
+
+    monkeypatch.setattr(dict_feed.Backend, "run", run_and_write)
+    with items.on_change(changes.put):
+        assert changes.get(timeout=DEADLINE_SECONDS) == Change("early", 1, False)
+
+
+def test_on_change_needs_hscan_only_to_catch_up(node, items, caplog):
+    node.client.execute("ACL", "SETUSER", "listener", "on", ">word", "~*", "+@all", "-hscan")
+    changes = queue.SimpleQueue()
+    with (
+        raftkv.connect(node.url, username="listener", password="word") as client,
+        ReplicatedDict(client, items.name).on_change(changes.put),
+    ):
+        items["before"] = 1
+        assert changes_until(changes, "before") == {"before": 1}
+        replace_whole(node, items, missed=2)
+        wait_until("the gap is logged", lambda: "permission for HSCAN" in caplog.text)
+        items["after"] = 3
+        assert changes_until(changes, "after") == {"after": 3}
 
 
 def test_both_catch_up_with_asyncio(node, items):
