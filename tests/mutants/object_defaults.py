@@ -53,7 +53,7 @@ def an_outside_write_is_refused() -> None:
 @plant("transaction-retry", by=Checks((an_outside_write_is_refused,)))
 def an_outside_write_is_repeated(patch: pytest.MonkeyPatch) -> None:
     """A write that makes its own transaction conflict is sent in every run."""
-    patch.setattr(outside_writes, "refusal", lambda core, commands: None)
+    patch.setattr(outside_writes, "risks", lambda commands: iter(()))
 
 
 def initial_items_are_of_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,44 +1,72 @@
 """Refuses a write that bypasses the caller's transaction and changes what that has read: a forgotten ``using(t)``.
 
-The write would make the transaction conflict. `transact` and a task then run their function again, and so repeat the
-write, while the transaction's own writes never happen. Other outside writes are allowed.
+The write would make the transaction conflict. `transact` and a task then run their function again, which repeats the
+write, or takes it for another program's. Either way the transaction's own writes never happen. Other outside writes are
+allowed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftkv.client.base_transaction import BaseTransaction
 from raftkv.client.command import AnyCommand
 from raftkv.client.protocol import ClientProtocol
 from raftkv.client.runs import enclosing_transactions
-from raftkv.errors import InvalidRequest
-from raftkv.objects.transactions.overlap import key_of
+from raftkv.errors import InvalidRequest, ReplyError
+from raftkv.objects.transactions.overlap import key_of, reads_at_risk
+from raftkv.objects.transactions.queries import Args
+from raftkv.objects.transactions.snapshot import Send
+from raftkv.objects.transactions.write_preview import would_change
 
 
-def overwritten(commands: Sequence[AnyCommand]) -> Iterator[tuple[Any, bytes]]:
-    """Yield each enclosing transaction with a key that it has read, and that `commands` would change in its database."""
+class Risk(NamedTuple):
+    """`writes` to `key` may change the replies that `transaction` has `seen`. There are none if it watches the key."""
+
+    transaction: Any
+    key: bytes
+    writes: list[Args]
+    seen: dict[Args, Any]
+
+
+def risks(commands: Sequence[AnyCommand]) -> Iterator[Risk]:
+    """Yield what `commands` may change for the enclosing transactions, if they use the same database."""
+    by_key: dict[bytes, list[Args]] = {}
+    for command in commands:
+        for key in () if command.kind.harmless else key_of(command.args):
+            by_key.setdefault(key, []).append(command.args)
     for transaction in enclosing_transactions():
-        reads = set() if transaction._participant is None else transaction._participant.reads_changed_by(commands)
-        if isinstance(transaction, BaseTransaction):
-            written = {key_of(command.args) for command in commands if not command.kind.harmless}
-            reads.update(item for item in transaction._watched_items() if item[1:] in written)
-        if reads:
-            yield transaction, min(read[1] for read in reads)
+        workspace: Any = transaction._participant
+        watched = {item[1] for item in transaction._watched_items()} if isinstance(transaction, BaseTransaction) else ()
+        for key, writes in by_key.items():
+            if key in watched:
+                yield Risk(transaction, key, writes, {})
+            elif workspace is not None and (seen := reads_at_risk(workspace.snapshot.seen, writes)):
+                yield Risk(transaction, key, writes, seen)
 
 
-def refusal(core: ClientProtocol, commands: Sequence[AnyCommand]) -> InvalidRequest | None:
-    """Return the error for `commands`, if there is one. `core` would send them, and has reached its cluster before."""
-    for transaction, key in overwritten(commands):
-        if _is_same_database(core, transaction._committer()._pool.core):
-            view = "using(t)" if isinstance(transaction, BaseTransaction) else "using(job.writes)"
+async def refusal(core: ClientProtocol, commands: Sequence[AnyCommand], send: Send | None) -> InvalidRequest | None:
+    """Return the error for `commands`, if there is one. `core` would send them, and has reached its cluster before.
+
+    `send` reads the objects. It is None if a command is not an object's, and so cannot be previewed.
+    """
+    for risk in risks(commands):
+        if _is_same_database(core, risk.transaction._committer()._pool.core) and not await _is_harmless(risk, send):
+            view = "using(t)" if isinstance(risk.transaction, BaseTransaction) else "using(job.writes)"
             return InvalidRequest(
-                f"the transaction has read from {key.decode(errors='replace')!r}, and this write would change that "
-                f"outside the transaction, again in every rerun; the write did not happen. Write through {view}, or "
-                "after the transaction"
+                f"the transaction has read from {risk.key.decode(errors='replace')!r}, and this write would change that "
+                f"outside the transaction, which would then run again; the write did not happen. Write through {view}, "
+                "or after the transaction"
             )
     return None
+
+
+async def _is_harmless(risk: Risk, send: Send | None) -> bool:
+    try:
+        return send is not None and not await would_change(risk.key, risk.writes, risk.seen, send)
+    except (InvalidRequest, ReplyError):  # the user may not read the object, or it has another type
+        return False
 
 
 def _is_same_database(one: ClientProtocol, other: ClientProtocol) -> bool:

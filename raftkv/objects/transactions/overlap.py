@@ -1,11 +1,11 @@
 """Which reads of a transaction a write is likely to change.
 
-The answer chooses queues, and refuses writes that bypass the transaction. It never decides whether a transaction commits.
+The answer chooses queues, and which outside writes are previewed. It never decides whether a transaction commits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from raftkv.objects.transactions.queries import Args
@@ -39,6 +39,14 @@ def changed_reads(seen: Mapping[Args, Any], writes: Iterable[Args]) -> set[Args]
         if others.get(read[1:2], set()) - _harmless_writes(read, reply):
             changed.add(read)
     return changed
+
+
+def reads_at_risk(seen: Mapping[Args, Any], writes: Sequence[Args]) -> dict[Args, Any]:
+    """Return the part of `seen` that `writes` may change. In a short list, a removal also reaches the other end."""
+    reads = changed_reads(seen, writes)
+    if shortened := {write[1] for write in writes if write[0] in (b"LPOP", b"RPOP", b"LTRIM")}:
+        reads.update(read for read in [*seen] if read[1] in shortened)
+    return {read: seen[read] for read in reads}
 
 
 def key_of(write: Args) -> Args:

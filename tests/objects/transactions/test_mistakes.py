@@ -68,17 +68,94 @@ def test_with_asyncio_only_a_write_to_what_was_read_is_refused(node, client):
     assert ReplicatedDict(client, "items") == {"unread": 1}
 
 
-def test_a_write_that_only_adds_what_is_missing_is_allowed(client):
-    items, seen = ReplicatedDict(client, "items"), ReplicatedSet(client, "seen")
+FILLED = {
+    ReplicatedDict: call("update", {"a": 1, "b": 2}),
+    ReplicatedSet: call("update", ["a", "b"]),
+    ReplicatedList: call("extend", range(6)),
+}
+
+
+def head(items):
+    return items[:3]
+
+
+def read_and_write_outside(client, kind, read, write, is_nested):
+    """Return how often the function ran."""
+    items, found = kind(client, "items"), []
+    FILLED[kind](items)
 
     def work(t):
-        items.using(t)["found"] = [items.using(t).get("a"), items.using(t).get("b"), 1 in seen.using(t)]
-        items.setdefault("a", 1)
-        items.setdefault("b", 2, ttl=600)
-        seen.add(1)
+        found.append(read(items.using(t)))
+        if is_nested:
+            client.transact(lambda inner: write(items.using(inner)))
+        else:
+            write(items)
+        ReplicatedCounter(client, "commits").using(t).add()
 
     client.transact(work)
-    assert items["found"] == [1, 2, True]
+    return len(found)
+
+
+@pytest.mark.parametrize(
+    ("kind", "read", "write"),
+    [
+        (ReplicatedSet, call("__contains__", "c"), call("add", "c")),
+        (ReplicatedSet, len, call("update", ["a", "c"])),
+        (ReplicatedDict, call("get", "c"), call("setdefault", "c", 3)),
+        (ReplicatedDict, len, call("setdefault", "c", 3, ttl=600)),
+        (ReplicatedDict, call("ttl", "a"), call("expire", "a", 600)),
+        (ReplicatedList, lambda items: items[:7], call("append", 9)),
+        (ReplicatedList, lambda items: items[-3], call("keep_last", 2)),
+        (ReplicatedList, head, call("insert", 2, 9)),
+        (ReplicatedList, head, call("remove", 2)),
+        (ReplicatedList, head, call("pop", -4)),
+        (ReplicatedList, head, call("__delitem__", slice(None, None, 2))),
+    ],
+)
+def test_an_outside_write_that_would_conflict_only_once_is_refused_too(client, kind, read, write):
+    """The next run would take it for another program's, and might skip its own writes."""
+    with pytest.raises(InvalidRequest, match=r"'items'.*using\(t\)"):
+        read_and_write_outside(client, kind, read, write, is_nested=False)
+    FILLED[kind](untouched := kind(client, "untouched"))
+    assert kind(client, "items").copy() == untouched.copy()
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "read", "write"),
+    [
+        (ReplicatedSet, copy, call("add", "a")),
+        (ReplicatedSet, call("__contains__", "c"), call("discard", "c")),
+        (ReplicatedSet, call("__contains__", "a"), call("intersection_update", ["a"])),
+        (ReplicatedDict, copy, call("setdefault", "a", 3, ttl=600)),
+        (ReplicatedDict, copy, call("set", "a", 1)),
+        (ReplicatedDict, len, call("set", "a", 3)),
+        (ReplicatedDict, len, call("modify", "a", lambda number: number + 1)),
+        (ReplicatedDict, call("get", "c"), call("pop", "c", None)),
+        (ReplicatedDict, call("get", "c"), call("clear")),
+        (ReplicatedList, head, call("append", 9)),
+        (ReplicatedList, head, call("pop")),
+        (ReplicatedList, lambda items: items[0], call("__setitem__", 5, 9)),
+        (ReplicatedList, len, call("keep_last", 100)),
+    ],
+)
+def test_an_outside_write_that_changes_no_read_is_allowed(client, kind, read, write, is_nested):
+    assert read_and_write_outside(client, kind, read, write, is_nested) == 1
+
+
+@pytest.mark.parametrize(
+    "write", [call("insert", 3, 9), call("remove", 3), call("pop", -3), call("__delitem__", slice(3, None))]
+)
+def test_an_outside_edit_beyond_the_slice_that_was_read_is_allowed(client, write):
+    assert read_and_write_outside(client, ReplicatedList, head, write, is_nested=False) == 1
+
+
+def test_an_outside_write_that_leaves_a_watched_key_as_it_is_is_allowed(client):
+    seen = ReplicatedSet(client, "seen")
+    seen.add(1)
+    assert client.transact(lambda t: (t.incr("n"), seen.add(1))[1], "seen") is False
+    with pytest.raises(InvalidRequest, match="'seen'"):
+        client.transact(lambda t: seen.add(2), "seen")
 
 
 @pytest.mark.long
