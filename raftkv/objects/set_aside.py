@@ -7,13 +7,15 @@ copied after its removal, and goes back if that is refused. In a transaction, th
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
-from raftkv.client.command import encode
+from raftkv.client.command import Command, Kind, encode
 from raftkv.client.pipeline import CommandQueue
+from raftkv.client.replies import as_is
 from raftkv.errors import RaftkvError, Undecodable
 from raftkv.objects.base import Replicated
 from raftkv.objects.dict_keys import keys_of, to_field
@@ -24,6 +26,7 @@ from raftkv.objects.transactions.overlay import Overlay
 
 Value = TypeVar("Value")
 _SUFFIX: Final = b":undecodable"
+_NO_EXPIRY: Final = -1
 
 
 class Aside(Generic[Value]):
@@ -45,12 +48,11 @@ class Aside(Generic[Value]):
                 check(stored)
         except Undecodable as error:
             try:
-                await self._add(error.stored)
+                await self._copy(error.stored)
             except RaftkvError as failure:
                 raise self._explained(
                     error, f"It stays, because it cannot move to {self._name}: {failure}"
                 ) from failure
-            self._copied = stored
 
     async def pop(self, remove: Callable[[], Awaitable[bytes | None]]) -> tuple[Value] | None:
         """Return the decoded value that `remove` has removed, or None if there was none."""
@@ -75,14 +77,23 @@ class Aside(Generic[Value]):
             await self._add(stored)
             return f"To move it to {self._name}, catch this error and let the transaction commit"
         try:
-            if stored != self._copied:
-                await self._add(stored)
+            await self._settle(stored)
         except RaftkvError as failure:
             with suppress(RaftkvError):
                 await self._run(self._put_back(stored))
                 return f"It was put back, because it cannot move to {self._name}: {failure}"
             return f"The error may have its only copy, because it cannot move to {self._name}: {failure}"
         return f"It has moved to {self._name}"
+
+    async def _copy(self, stored: bytes) -> None:
+        """Save a value before its removal."""
+        await self._add(stored)
+        self._copied = stored
+
+    async def _settle(self, stored: bytes) -> None:
+        """Save a value after its removal."""
+        if stored != self._copied:
+            await self._add(stored)
 
     async def _discard_copy(self) -> None:
         copied, self._copied = self._copied, None
@@ -124,22 +135,61 @@ class ListAside(Aside[Value]):
 
 
 class DictAside(Aside[Value]):
-    """Keeps an item in a dict, under its key. If that has another value, it uses ``(key, 2)`` and so on."""
+    """Keeps an item in a dict, under its key and with its expiry. If that key is taken, it uses ``(key, 2)`` and so on.
+
+    Only the caller that has removed the item stores it so. The copy before the removal has a key of its own,
+    ``(key, "pending", token)``, so that a caller who is overtaken can discard it without harm to the others.
+    """
 
     _overlay_class = DictOverlay
 
     def __init__(self, owner: Replicated, decode: Callable[[bytes], Value], field: bytes) -> None:
-        super().__init__(owner, decode, lambda stored: CommandQueue().hsetnx(owner.name, field, stored))
+        super().__init__(owner, decode, lambda stored: self._storing(encode(owner.name), field, stored))
         self._field = field
+        self._pending = b""
+        self._ttls_ms: dict[bytes, int] = {}
+        """The time that the expected value had left, if it expires."""
+
+    async def _copy(self, stored: bytes) -> None:
+        [left_ms] = await self._owner._client(consistent=True).hpttl(self._owner.name, self._field)
+        if left_ms >= 0:
+            self._ttls_ms[stored] = max(left_ms, 1)
+        if type(self._owner._where) is not Binding:
+            self._pending = self._field_with("pending", secrets.token_hex(8))
+            await self._run(self._storing(self._key, self._pending, stored))
+            self._copied = stored
+
+    async def _settle(self, stored: bytes) -> None:
+        try:
+            await self._add(stored)
+        except RaftkvError:
+            if self._copied is None:
+                raise
+        else:
+            await self._discard_copy()
 
     async def _add(self, stored: bytes) -> None:
-        key = keys_of([self._field]).get(self._field, self._field)
         for number in count(1):
-            field = to_field(key if number == 1 else (key, number))
-            if await self._run(CommandQueue().hsetnx(self._key, field, stored)):
-                return
-            if await self._run(CommandQueue().hget(self._key, field)) == stored:
+            field = self._field_with() if number == 1 else self._field_with(number)
+            if await self._run(self._storing(self._key, field, stored)) == 1 or await self._keeps(field, stored):
                 return
 
+    async def _keeps(self, field: bytes, stored: bytes) -> bool:
+        """Return whether an earlier copy at `field` has this value, and does not expire."""
+        is_equal = await self._run(CommandQueue().hget(self._key, field)) == stored
+        return bool(is_equal and await self._run(CommandQueue().hpttl(self._key, field)) == [_NO_EXPIRY])
+
     async def _remove(self, stored: bytes) -> None:
-        """Leave the copy, because the caller that has taken the item may rely on the same one."""
+        await self._run(CommandQueue().hdel(self._key, self._pending))
+
+    def _field_with(self, *suffix: str | int) -> bytes:
+        key = keys_of([self._field]).get(self._field, self._field)
+        return to_field((key, *suffix) if suffix else key)
+
+    def _storing(self, key: bytes, field: bytes, stored: bytes) -> CommandQueue:
+        """Return the command that stores the item unless `field` exists. Its reply is 1 if it has."""
+        if (ttl_ms := self._ttls_ms.get(stored)) is None:
+            return CommandQueue().hsetnx(key, field, stored)
+        return CommandQueue().run(
+            Command((b"RAFTKV.HCAS", key, field, stored, b"PX", b"%d" % ttl_ms), Kind.WRITE, as_is)
+        )

@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import queue
+from contextlib import suppress
 from dataclasses import dataclass
 from operator import methodcaller as call
 
@@ -10,7 +11,7 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, Undecodable, aio
-from raftkv.objects import sequences
+from raftkv.objects import dictionary, sequences
 from tests.objects.conftest import DEADLINE_SECONDS
 
 BAD = b'"many"'
@@ -112,6 +113,37 @@ def test_popitem_moves_it_aside_and_overwrites_no_earlier_one(where):
             ReplicatedDict(where, "stock", int).popitem()
     assert ReplicatedDict(where, "stock") == {}
     assert ReplicatedDict(where, "stock:undecodable") == {"jam": "many", ("jam", 2): "few"}
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_popitem_moves_the_expiry_with_the_item(where, node, in_transaction):
+    def take(stock):
+        with pytest.raises(Undecodable):
+            stock.popitem()
+
+    stock, aside = ReplicatedDict(where, "stock", int), ReplicatedDict(where, "stock:undecodable")
+    for ttl in (600, None):
+        ReplicatedDict(where, "stock").set("jam", "many", ttl=ttl)
+        node.client.transact(lambda t: take(stock.using(t) if in_transaction else stock))
+    assert aside == {"jam": "many", ("jam", 2): "many"}
+    assert (0 < aside.ttl("jam") <= 600, aside.ttl(("jam", 2))) == (True, None)
+
+
+@pytest.mark.parametrize(("rival_type", "left"), [(str, {}), (int, {"jam": "many"})])
+def test_an_overtaken_popitem_discards_only_its_own_copy(where, monkeypatch, rival_type, left):
+    class Overtaken(dictionary.DictAside):
+        async def pop(self, remove):
+            monkeypatch.undo()
+            assert [*aside.values()] == ["many"]
+            with suppress(Undecodable):
+                ReplicatedDict(where, "stock", rival_type).popitem()
+            return await super().pop(remove)
+
+    ReplicatedDict(where, "stock")["jam"], aside = "many", ReplicatedDict(where, "stock:undecodable")
+    monkeypatch.setattr(dictionary, "DictAside", Overtaken)
+    with pytest.raises(KeyError):
+        ReplicatedDict(where, "stock", int).popitem()
+    assert aside == left
 
 
 @pytest.mark.parametrize(
