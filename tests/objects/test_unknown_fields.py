@@ -199,6 +199,35 @@ def test_every_way_of_assigning_a_copy_is_refused_or_keeps_the_fields(node, unkn
     assert raw["unread"] == line("new")
 
 
+@pytest.mark.parametrize("unknown", [None, "keep"])
+def test_a_record_that_follows_a_deletion_in_a_batch_is_new(node, unknown):
+    raw, lines = ReplicatedDict(node, "batched"), ReplicatedDict(node, "batched", Line, unknown_fields=unknown)
+    raw["a"] = TEA
+    lines.copy()
+    with lines.batch() as batch:
+        del batch["a"]
+        batch["a"] = Line("oil")
+        batch["a"] = Line("jam")
+    assert raw == {"a": line("jam")}
+
+
+def test_the_object_that_was_read_keeps_fields_that_its_record_has_gained_since(node):
+    """If the record has changed otherwise too, it may be an unrelated one."""
+    raw, lines = ReplicatedDict(node, "gained"), ReplicatedDict(node, "gained", Line)
+    raw.update(same=line("tea"), other=line("tea"))
+    same, other = lines["same"], lines["other"]
+    raw.update(same=TEA, other=JAM)
+    lines.copy()
+    same.count = 2
+    lines["same"] = same
+    with pytest.raises(raftkv.InvalidRequest, match="'note'"):
+        lines["other"] = other
+    other = lines["other"]
+    other.count = 3
+    lines["other"] = other
+    assert raw == {"same": TEA | {"count": 2}, "other": JAM | {"count": 3}}
+
+
 def test_lists_and_queues_keep_the_fields_of_what_is_put_back(node):
     """An element carries them to another collection too."""
     raw, lines = ReplicatedList(node, "lines"), ReplicatedList(node, "lines", Line)

@@ -202,8 +202,8 @@ class JsonValues(Generic[Value]):
                 raise InvalidRequest(
                     f"the value to replace in {self._name!r} has the field {write.carried!r}, which this program's "
                     "class lacks, and a new record cannot be distinguished from a changed copy; nothing was stored. "
-                    "Store the object that was read, or delete the old value first, or open the collection with "
-                    'unknown_fields="keep" to pass such fields on, or with "drop" to erase them'
+                    "Read the value again, change it in place and store that object; or delete the old value first; "
+                    'or open the collection with unknown_fields="keep" to pass such fields on, or "drop" to erase them'
                 )
         elif (
             replacing is None
@@ -251,7 +251,7 @@ class JsonValues(Generic[Value]):
         value = self.peek(stored, place)
         if self._keeps:
             if not self._remember(value, stored):
-                unknown_fields.complete.defer(value, (self._name, place), len(stored))
+                unknown_fields.complete.defer(value, ((self._name, place), stored), len(stored))
             elif self._unknown is None:
                 _incomplete.setdefault(self._identity, set()).add(place)
         return value

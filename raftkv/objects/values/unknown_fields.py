@@ -31,7 +31,7 @@ _COLLECTIONS: Final = (list, tuple, set, frozenset)
 origins: Final = Origins()
 """The `Part` of each object in a value that was read with unknown fields."""
 complete: Final = Origins()
-"""The place of each object in a value that was read without any. It takes none from the value at another place."""
+"""The place and the JSON of a value that was read without any, for each object in it. It takes none from another place."""
 
 
 @dataclass(slots=True)
@@ -202,6 +202,7 @@ class _Merge:
         self._identify(value, node, replaced, elsewhere)
         if elsewhere:
             self._identify_moved(elsewhere, replaced)
+        self._extended = replaced if self._has_only_gained_fields(value, replaced) else None
         self._merge(value, node, replaced)
         for part in (part for gone in self._gone for part in gone.walk()):
             fields = _fields_of(part.known) if part.unknown and part not in self._taken else ()
@@ -213,6 +214,11 @@ class _Merge:
                     "such fields"
                 )
 
+    def _has_only_gained_fields(self, value: object, replaced: Part | None) -> bool:
+        """Return whether `value` was read here, and `replaced` is still that record, apart from unknown fields."""
+        place, stored = complete.of(value) or (None, b"")
+        return replaced is not None and place == self._write.place and text(parse(stored)) == text(replaced.known)
+
     def _identify(self, value: object, node: Any, old: Part | None, elsewhere: list[tuple[Any, Part]]) -> None:
         origin = origins.of(value)
         if origin is not None and type(origin.known) is type(node):
@@ -223,7 +229,7 @@ class _Merge:
             else:
                 elsewhere.append((node, origin))
                 old = None
-        elif complete.of(value) not in (None, self._write.place):
+        elif (read := complete.of(value)) is not None and read[0] != self._write.place:
             self._foreign.add(id(node))
         for key, child in _children(value, node, old):
             if is_container(node[key]):
@@ -256,7 +262,7 @@ class _Merge:
             for field in () if id(node) in self._foreign else _fields_of(node):
                 self._new[field].add(type(value))
         else:
-            if old.unknown and id(node) not in self._same:
+            if old.unknown and id(node) not in self._same and old is not self._extended:
                 self._write.carried = next(iter(old.unknown))
             self._taken.add(old)
             keyed = isinstance(node, dict) or has_positions(value)
