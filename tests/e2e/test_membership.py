@@ -31,7 +31,7 @@ class Changing(Cluster):
     """A cluster of `first` nodes, beside which there is room for others up to `most`."""
 
     def __init__(self, directory: Path, first: int, most: int) -> None:
-        specs = plan(directory, Ports.free(most))
+        specs = plan(directory, Ports.free(most), ("--initial-cluster-state", "existing") if first < most else ())
         self.nodes = Nodes(specs[:first])
         self.names = [spec.name for spec in specs[:first]]
         self.others = specs[first:]
@@ -348,7 +348,7 @@ def test_all_members_move_at_once(begin: Begin) -> None:
 
 @pytest.mark.long
 def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
-    """The wiped founder restarts while the others are down. Its new cluster stops as soon as the old one dials it."""
+    """The wiped founder gets founding settings while the others are down. It stops as soon as they dial it."""
     cluster = begin(1, 3)
     cluster.join()
     cluster.join()
@@ -358,7 +358,8 @@ def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(be
     cluster.wait_until_equal()
     cluster.kill("n1", "n2", "n3")
     shutil.rmtree(cluster.data_dir("n1"))
-    cluster.nodes.specs, specs = cluster.nodes.specs[:1], cluster.nodes.specs
+    specs = cluster.nodes.specs
+    cluster.nodes.specs = [replace(specs[0], extra=())]
     cluster.start("n1")
     cluster.wait("n1 to lead itself", lambda: cluster.leader_at("n1") == "n1")
     cluster.nodes.specs = specs
