@@ -118,8 +118,9 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
     return refuse_unlisted((yield))
 
 
+@pytest.hookimpl(trylast=True)
 def pytest_sessionfinish() -> None:
-    """End the fork servers of the test nodes."""
+    """End the fork servers of the test nodes, after the fixtures that an interrupted run still has to close."""
     stop_servers()
 
 
