@@ -46,7 +46,7 @@ def make_plan(log: Log, moment: Moment | None, warn: Callable[[str], None]) -> P
     """Return the plan for `moment`, which is not an age, or for the end of `log`. Raises `BackupError`."""
     try:
         if moment is None:
-            return _plan_end(log, warn)
+            return plan_end(log, warn)
         return _plan_place(log, moment) if isinstance(moment, Place) else _plan_time(log, moment.ms, warn)
     except Break as error:
         if log.archived:
@@ -109,7 +109,8 @@ def _only(base: Source) -> Plan:
 # The end.
 
 
-def _plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
+def plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
+    """Return the plan for the newest state of `log`. Raises `Break` or `OtherKey` if that cannot be restored."""
     skipped: dict[Piece, BackupError] = {}
     tip, offset_ms = None, 0
     for piece in log.newest_first():
@@ -241,7 +242,7 @@ def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
     if has_gap:
         raise Break(problem, last)
     warn(f"the backup ends before {time}: the cluster was idle, or did not upload its last writes")
-    return _plan_end(log, warn)
+    return plan_end(log, warn)
 
 
 def _advice(log: Log, limit: int) -> str:

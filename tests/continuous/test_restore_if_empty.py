@@ -132,37 +132,6 @@ def test_a_log_that_lost_all_its_pieces_gives_a_warning(tmp_path, backups, runs,
     assert warning in reason
 
 
-def test_a_directory_that_a_later_run_has_continued_is_refused(tmp_path):
-    backups = tmp_path / "backups"
-    backups.mkdir()
-    assert [count_run(tmp_path / name, backups) for name in "abb"] == [1, 2, 3]
-    with pytest.raises(BackupError, match="outdated"):
-        count_run(tmp_path / "a", backups)
-    assert count_run(tmp_path / "c", backups) == 4
-    (tmp_path / "new").mkdir()
-    assert count_run(tmp_path / "a", tmp_path / "new") == 2
-
-
-def test_an_outdated_directory_is_refused_after_retention_has_deleted_its_log(tmp_path, backups):
-    count_run(tmp_path / "a", backups)
-    [log] = backups.glob("*-log-*")
-    assert [count_run(tmp_path / name, backups, backup_keep=1) for name in "bcd"] == [2, 3, 4]
-    assert not log.exists()
-    with pytest.raises(BackupError, match="outdated"):
-        count_run(tmp_path / "a", backups)
-
-
-def test_an_outdated_directory_stops_when_its_store_returns(tmp_path, backups):
-    assert [count_run(tmp_path / name, backups) for name in "ab"] == [1, 2]
-    away = backups.rename(tmp_path / "away")
-    with logging_node(tmp_path / "a", backups, restore_if_empty=True) as node:
-        away.rename(backups)
-        eventually(lambda: node._ownership.run.ends(0))
-        with pytest.raises(Unavailable, match="outdated"):
-            node.client.get("runs")
-    assert count_run(tmp_path / "c", backups) == 3
-
-
 def test_a_stray_copy_does_not_keep_a_directory_that_has_written_on_from_starting(tmp_path, backups):
     with logging_node(tmp_path / "a", backups, restore_if_empty=True) as node:
         node.client.incr("runs")

@@ -19,11 +19,12 @@ from raftkv.backup.manifest import Source
 from raftkv.backup.retention import name_of
 from raftkv.continuous.header import Ancestor, Header
 from raftkv.continuous.position import BackupPosition, Mark
-from raftkv.continuous.requests import Audit, CheckPlain, FindFork, FindHeir, Has, IsListed, Open, Preload, Prune
+from raftkv.continuous.requests import Audit, CheckPlain, FindFork, Has, IsListed, Open, Preload, Prune
 from raftkv.continuous.worker import Worker
 from raftkv.errors import BackupError, RaftkvError
 from raftkv.replica.replica import Replica
 from raftkv.server.backup.bridge import LoopBridge
+from raftkv.server.backup.outdated import OutdatedCheck
 from raftkv.server.backup.schedule import RETRY_MS, VANISHED, BackupSchedule
 from raftkv.server.settings import NodeSettings
 
@@ -48,7 +49,7 @@ class LogUpkeep:
     Args:
         ancestors: the cluster's line of descent, if this node was restored.
         describe: returns the source of the current state, on the event loop.
-        may_be_outdated: whether a later run may have restored the backup since the directory was last used.
+        outdated_check: given if a later run may have written to the backup since the directory was last used.
 
     Attributes:
         fork: why a restore would not choose this log by itself, or empty.
@@ -67,10 +68,10 @@ class LogUpkeep:
         ancestors: tuple[Ancestor, ...],
         describe: Callable[[], Source],
         *,
-        may_be_outdated: bool = False,
+        outdated_check: OutdatedCheck | None = None,
     ) -> None:
         self.settings = settings
-        self.may_be_outdated = may_be_outdated
+        self._outdated_check = outdated_check
         self.position = BackupPosition()
         self.on_change: Callable[[], None] = lambda: None
         self.fork = self._failure = ""
@@ -126,12 +127,17 @@ class LogUpkeep:
         self._backup_requested.set()
         self._schedule.wake()
 
+    @property
+    def may_be_outdated(self) -> bool:
+        """Whether the directory has yet to be compared with the backup."""
+        return self._outdated_check is not None
+
     def check_before_serving(self, is_stopping: Callable[[], bool]) -> None:
         """Raise `BackupError` if the directory is outdated. If the store fails, the first upload asks again. It blocks."""
         with closing(self.new_worker(START_TIMEOUT_S, is_stopping)) as worker:
             try:
                 worker.call(Preload())
-                refusal = self._why_outdated(worker)
+                refusal = self._why_outdated(worker, is_serving=False)
             except RaftkvError as error:
                 reason = (
                     f"the node starts with its data, and stops if a later run turns out to have continued it: {error}"
@@ -141,16 +147,15 @@ class LogUpkeep:
         if refusal is not None:
             raise refusal
 
-    def _why_outdated(self, worker: Worker) -> BackupError | None:
+    def _why_outdated(self, worker: Worker, *, is_serving: bool) -> BackupError | None:
+        if (check := self._outdated_check) is None:
+            return None
         self._connect(worker)
-        if heir := worker.call(FindHeir(self._schedule.identity.incarnation)):
-            return BackupError(
-                f"{self.settings.data_dir} is outdated: a later run has restored its backup, and continued it as {heir}. "
-                "Move the directory away, and the next start restores the newest state. To continue with the "
-                "directory's data instead, give the node a new, empty backup_to"
-            )
-        self.may_be_outdated = False
-        return None
+        refusal = check.refusal(worker, is_serving=is_serving)
+        if refusal is None:
+            self._outdated_check = None
+        # If another thread has passed the check meanwhile, the later writes may be its own uploads.
+        return refusal if self.may_be_outdated else None
 
     def _connect(self, worker: Worker) -> None:
         """Prepare `worker` for requests that only read."""
@@ -158,7 +163,7 @@ class LogUpkeep:
         worker.call(Open(header, must_exist=self.settings.restore_if_empty, writes_header=False))
 
     def _stop_if_outdated(self, worker: Worker) -> None:
-        if self.may_be_outdated and (refusal := self._why_outdated(worker)) is not None:
+        if (refusal := self._why_outdated(worker, is_serving=True)) is not None:
             self._loop.stop_node(refusal)
             raise refusal
 

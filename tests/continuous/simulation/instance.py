@@ -1,6 +1,6 @@
 """One process of the program. The restore, the uploader, the schedule and their threads are the shipped code.
 
-Raft, the WAL and the history are left out: an entry is applied as it is made, and its record stays in a list.
+Raft, the WAL's files and the history are left out: an entry is applied as it is made, and its record stays in a list.
 """
 
 from contextlib import suppress
@@ -24,6 +24,7 @@ from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.export import Exports
+from raftkv.server.backup.outdated import OutdatedCheck
 from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.backup.upkeep import LogUpkeep
 from raftkv.server.backup.uploader import LogUploader
@@ -46,6 +47,14 @@ class Disk:
         self.history_start, self.records = None, []
         self.writes = {}
         self.has_gap = False
+        self.entries = {}
+
+    @property
+    def last_index(self):
+        return KvMachine(self.store).applied_index
+
+    def read(self, first, last, max_bytes):
+        return [self.entries[first]] if first in self.entries else []
 
 
 class Instance:
@@ -96,6 +105,7 @@ class Instance:
         exports.claim = self.claim
         loop = LoopBridge(self)
         schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, loop, self._wall_ms)
+        check = OutdatedCheck(settings.data_dir, disk.identity.incarnation, disk, is_only_voter=True)
         upkeep = LogUpkeep(
             settings,
             self,
@@ -103,7 +113,7 @@ class Instance:
             schedule,
             disk.ancestors,
             exports.describe_present,
-            may_be_outdated=self._may_be_outdated,
+            outdated_check=check if self._may_be_outdated else None,
         )
         try:
             if upkeep.may_be_outdated:
@@ -189,7 +199,8 @@ class Instance:
             applied = machine.apply_empty(index, self.term, payload or None)
         self.disk.records.append(Record(index, self.term, kind, payload, machine.clock_ms, machine.digest))
         self._life.checker.states.add(machine.digest.hex())
-        self.on_applied(Entry(index, self.term, kind, payload))
+        self.disk.entries[index] = Entry(index, self.term, kind, payload)
+        self.on_applied(self.disk.entries[index])
         return applied
 
     def purge_history(self):

@@ -4,15 +4,16 @@ import random
 import re
 import sys
 from contextlib import ExitStack
+from copy import deepcopy
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftkv.continuous import entries, log, parallel, worker
-from raftkv.continuous.catalog import short_id
 from raftkv.server.backup import schedule, upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Instance
+from tests.continuous.simulation.old_disks import return_to_old_disk
 from tests.continuous.simulation.rollbacks import RollbackCommand, roll_back_at_random
 from tests.continuous.simulation.scheduler import Scheduler
 from tests.continuous.simulation.store import Store
@@ -58,7 +59,7 @@ class Life:
         self.clocks_step, self._overlaps, self._loses_files = (rng.random() < 0.3 for _ in range(3))
         self._rolls_back, self._returns_to_old_disks = seed % 3 == 2, seed % 4 == 1
         self.has_overlapped = self._has_rolled_back = False
-        self.instances, self._writes = [], count(1)
+        self.instances, self.copies, self._writes = [], [], count(1)
         self.checker = self.checker_class(self)
 
     @property
@@ -94,7 +95,9 @@ class Life:
             if self._has_rolled_back:
                 roll_back_at_random(self)
             if self._returns_to_old_disks:
-                self._return_to_old_disk()
+                return_to_old_disk(self)
+                if disks := self.disks():
+                    self.copies.append(deepcopy(disks[-1]))
         self._start_without_faults()
 
     def _run_program(self):
@@ -119,24 +122,6 @@ class Life:
         if not (self._overlaps and rng.random() < 0.4):
             self._end(instance)
             self.scheduler.sleep(rng.choice([0.01, 0.01, 10]))
-
-    def _return_to_old_disk(self):
-        """A disk that a later run has continued serves nothing while the store answers, and never forks the backup."""
-        disks = self.disks()
-        continued = {short_id(one.log) for disk in disks for one in disk.ancestors}
-        old = [disk for disk in disks if disk.id in continued]
-        if not old or self.has_overlapped or self.clocks_step or any(one.process.is_alive for one in self.instances):
-            return
-        self.scheduler.sleep(30)  # hung uploads end
-        is_away, disk = self.rng.random() < 0.5, self.rng.choice(old)
-        with patch.object(self.store, "fault_rate", 0):
-            files = set(self.store.files)
-            with patch.object(self.store, "refuses", lambda kind, path: is_away):
-                instance = self.instance_class(self, "the old disk", disk, 0)
-                self.wait_until(lambda: instance.has_started or instance.failure, "old disk", "the start")
-                require(instance.has_started == is_away, "old disk", f"it has started: {instance.has_started}")
-            self.wait_until(lambda: instance.failure, "old disk", "the service of outdated data")
-            require(set(self.store.files) <= files, "old disk", "it has uploaded files")
 
     def _random_event(self):
         events = [self.write] * 8 + [self._check, self._recover, self._wait_for_backup]
