@@ -67,6 +67,12 @@ RUNNERS = {
 }
 """For each module below tests/, its tests and the paths that they run. An empty name selects the whole module."""
 
+RUNBOOKS = {
+    "docs/operations/deploy.md": ("Deploy", "After the first start"),
+    "docs/operations/membership.md": ("Add a node",),
+}
+"""The sections whose commands test_runbooks.py runs, in this order."""
+
 RUNNER_DATA = ("tests/testing/projects", "tests/e2e/walkthrough.py")
 """The other files that fit only the release's pages."""
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.compat.documented import tree
-from tests.compat.documented.catalogue import PROGRAMS
+from tests.compat.documented.catalogue import PROGRAMS, RUNBOOKS
 from tests.compat.release import HistoryMissing
 
 try:
@@ -49,4 +49,4 @@ def test_every_example_and_every_page_with_a_program_is_run():
 
 
 def test_every_upgrade_step_is_tried():
-    assert {step["file"] for step in tree.EDITS.get("step", ())} <= RUN
+    assert {step["file"] for step in tree.EDITS.get("step", ())} <= RUN | set(RUNBOOKS)
