@@ -13,6 +13,7 @@ import pytest
 
 import raftkv
 from raftkv.coordination import keeper
+from raftkv.net import loopback
 from raftkv_cli.devcluster.processes import HOST
 from raftkv_cli.polling import WaitTimeout
 from tests.leaks.sites import SITES, new_node
@@ -43,13 +44,16 @@ def activity(site, peers, caplog, idle_s):
 
 
 def counts(site):
-    """RocksDB's live tables do not count: each restart adds one, until a compaction merges them."""
+    """RocksDB's live tables do not count: each restart adds one, until a compaction merges them.
+
+    Nor do the sockets by which this test reserves the visitors' ports.
+    """
 
     def listed(kind):
         return [path for pid in ("self", *site.pids) for path in Path(f"/proc/{pid}/{kind}").iterdir()]
 
     gc.collect()
-    descriptors = 0
+    descriptors = -len(loopback._reservations)
     for link in listed("fd"):
         with suppress(FileNotFoundError):
             descriptors += link.readlink().suffix != ".sst"
