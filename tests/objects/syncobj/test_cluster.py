@@ -122,13 +122,13 @@ def test_a_new_cluster_may_reuse_an_address_that_another_still_dials(
     old = [make(own=place, others=places[:3], dynamicMembershipChange=True) for place in places[:3]]
     assert old[0].add(sync=True, timeout=SECONDS) == 1
     old[2].destroy_synchronous()
-    callers, answer = [], Topology._join_caller
+    callers, answer = [], Topology.dialed_by_other_cluster
 
     def record(topology, hello):
         callers.append(hello.node)
         return answer(topology, hello)
 
-    monkeypatch.setattr(Topology, "_join_caller", record)
+    monkeypatch.setattr(Topology, "dialed_by_other_cluster", record)
     first = make(own=places[2], others=places[2:], dynamicMembershipChange=True)
     wait_until("the old cluster dials", lambda: callers, SECONDS)
     make(own=places[3], others=places[2:], dynamicMembershipChange=True)
