@@ -4,8 +4,11 @@ import pytest
 from redis.lock import Lock
 
 from raftkv.kv.commands.table import decode_logged, parse_request
+from raftkv.kv.replies import OK
+from raftkv.kv.scripts import dry_run
 from raftkv.router.replicated import pops
 from raftkv.router.replicated.lua_results import may_return_data
+from raftkv.router.replicated.script_runs import returns_what_it_took
 from raftkv.router.replicated.script_text import may_remove
 from raftkv.router.replicated.session import LATE, NOTHING
 from raftkv.sim.env.interpreter import ADD, TAKE, TAKE_SHA, ScriptedInterpreter
@@ -26,6 +29,13 @@ class WithConditionalTake(ScriptedInterpreter):
 class WithRelease(WithConditionalTake):
     def run(self, sha, keys, arguments, seed, calls):
         return calls.call([b"DEL", keys[0]]) if calls.call([b"GET", keys[0]]) == arguments[0] else 0
+
+
+class WithCharge(WithConditionalTake):
+    def run(self, sha, keys, arguments, seed, calls):
+        balance = calls.call([b"GET", keys[0]])
+        calls.call([b"DEL", keys[1]])
+        return [balance, calls.call([b"DECRBY", keys[0], b"10"])]
 
 
 def stall(harness, *requests):
@@ -73,6 +83,47 @@ def test_a_lock_release_times_out_on_the_leader_and_on_a_follower():
         if follows:
             harness.follow("n2", 2)
         assert stall(harness, [b"EVAL", Lock.LUA_RELEASE_SCRIPT.encode(), b"1", b"lock", b"token"]) == [LATE]
+
+
+def charge_in_a_stall():
+    """Return the replies to a script that the text alone takes for a pop."""
+    source = b"local r = {redis.call('GET', KEYS[1])} redis.call('DEL', KEYS[2]) r[2] = redis.call('DECRBY', KEYS[1], 10) return r"
+    harness = leader()
+    harness.router.run_scripts_in(WithCharge(), lambda work, done: done(work()))
+    settle(harness, "MSET balance 100 cache page")
+    return stall(harness, [b"EVAL", source, b"2", b"balance", b"cache"])
+
+
+def test_a_script_that_returns_other_data_than_it_removes_times_out():
+    assert charge_in_a_stall() == [LATE]
+
+
+def test_the_text_decides_if_the_dry_run_was_too_large_to_keep(monkeypatch):
+    monkeypatch.setattr(dry_run, "_MAX_TRACED_BYTES", 10)
+    assert charge_in_a_stall() == []
+
+
+@pytest.mark.parametrize(
+    ("calls", "result", "is_pop"),
+    [
+        ({"LPOP q": b"7"}, 7, True),
+        ({"lpop q": b"7", "HGET job:7 data": b"paint"}, [b"paint"], True),
+        ({"ZPOPMIN q": [b'{"id": "a"}', 1.0]}, b"a", True),
+        ({"SET n 0 get": b"42"}, b"42", True),
+        ({"LRANGE q 0 0": [b"job"], "LTRIM q 1 -1": OK, "RPUSH busy job": 1}, [b"job"], True),
+        ({"HGETALL job": {b"n": b"1"}, "DEL other job": 1}, [b"n", b"1"], True),
+        ({"LPOP q": None}, b"empty", False),
+        ({"RPOP hits": b"1700", "LPUSH hits 1800": 3}, [1, b"0.5"], False),
+        ({"GET profile": b"ann", "DEL cache": 1}, b"ann", False),
+        ({"ZRANGE q 0 0": [b"job"], "ZREM q other": 0}, [b"job"], False),
+        ({"ZCARD hits": 3, "ZREMRANGEBYSCORE hits 0 9": 1}, [b"allowed", 3], False),
+        ({"LRANGE feed 0 9": [b"old"], "LPUSH feed new": 2, "LTRIM feed 0 9": OK}, [b"old"], False),
+        ({"DEL k": 1, "SET k new": OK, "GET k": b"new"}, b"new", False),
+    ],
+)
+def test_a_dry_run_shows_whether_the_reply_carries_what_was_removed(calls, result, is_pop):
+    trace = dry_run.Trace([(request.encode().split(), reply) for request, reply in calls.items()], result)
+    assert returns_what_it_took(trace) is is_pop
 
 
 def test_a_script_that_timed_out_by_its_calls_is_not_run_again():
@@ -124,6 +175,8 @@ def test_the_text_of_a_script_says_whether_it_may_remove(source, removes):
             "local key = KEYS[1] local b = @('HMGET', key, 'n', 'at') local n = tonumber(b[1]) n = math.min(9, n + 1) "
             "if n == 9 then @('DEL', key) else @('HSET', key, 'n', n) end return {1, n}"
         ),
+        "local old = @('GET', KEYS[1]) @('DEL', KEYS[2]) @('SET', KEYS[1], old - 10) return old",
+        "local user = KEYS[1] local cache = KEYS[2] local all = @('HGETALL', user) @('DEL', cache) return all",
         "local function drop() return @('DEL', k) end if @('GET', k) then return drop() end -- return job",
         "if @('GET', k) ~= me then return redis.error_reply('not held') end @('DEL', k) return",
     ],
@@ -139,6 +192,11 @@ def test_rate_limiters_and_lock_releases_return_no_data(source):
         "return @('SET', k, '', 'GET')",
         "return @(ARGV[1], k)",
         "return @('DEL' .. suffix, k)",
+        "local job = @('GET', KEYS[1]) @('DEL', KEYS[2], KEYS[1]) return job",
+        "local k = KEYS[1] local job = @('GET', k) @('DEL', KEYS[1]) return job",
+        "local k = KEYS[2] k = KEYS[1] local job = @('GET', KEYS[1]) @('DEL', k) return job",
+        "local job, drop = @('GET', KEYS[1]), @ drop('DEL', KEYS[1]) @('DEL', KEYS[2]) return job",
+        "return @('HGET', KEYS[2], @('LPOP', KEYS[1]))",
         "local call = @ return call('LPOP', k)",
         "local job = @('GET', KEYS[1]) @('DEL', KEYS[1]) @('INCR', KEYS[2]) return job",
         "local job = @('HGET', KEYS[1], 'a') @('HDEL', KEYS[1], 'a') @('HINCRBY', KEYS[1], 'n', 1) return job",

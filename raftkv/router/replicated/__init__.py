@@ -7,6 +7,7 @@
     pops.py            the writes that wait for their outcome instead of timing out
     script_pops.py     which scripts are among them
     script_text.py     what a script's text says about that
+    script_runs.py     whether a script's dry run returned what it removed
     lua_results.py     whether a script may return stored data
     encoded_size.py    the limit on the size of a write once it is encoded
     sender.py          sends session batches to the proposer or to the leader

@@ -1,17 +1,17 @@
 """Judges by a script's text whether its reply may hold stored data.
 
 It follows values from the replies of commands, through variables, to each `return`, ignoring scopes and the order of
-statements. Comparisons, lengths and differences hold no data. Nor does the state of a counter that the script updates.
-Whatever it does not understand counts as data.
+statements. Comparisons, lengths and differences hold no data. Nor does the state of a counter that the script updates,
+or a declared key from which it removes nothing. Whatever it does not understand counts as data.
 """
 
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import Final
 
-from raftkv.router.replicated.pops import REMOVAL_NAMES
+from raftkv.router.replicated.pops import POP_NAMES, REMOVAL_NAMES
 
 _MAX_SOURCE_BYTES: Final = 16 << 10
 """The scan runs on the event loop."""
@@ -23,6 +23,7 @@ _TOKEN: Final = re.compile(
 )
 _NAME: Final = re.compile(rb"[A-Za-z_]\w*")
 _LITERAL: Final = re.compile(rb"""["'\d]|\[[=\[]|(?:nil|true|false)\Z""")
+_DECLARED_KEY: Final = re.compile(rb"KEYS\[\d+\]")
 _DATA: Final = b"?"
 """Stands for stored data among the names on which a value depends."""
 _PURE: Final = frozenset(b"KEYS ARGV tonumber tostring type ipairs pairs unpack math string cjson cmsgpack".split())
@@ -32,6 +33,7 @@ _LOSSY: Final = (b"==", b"~=", b"<", b">", b"<=", b">=", b"-")
 _ARITHMETIC: Final = (b"+", b"*", b"/", b"%", b"^")
 _COUNTERS: Final = frozenset(b"decr decrby incr incrby incrbyfloat".split())
 _HASH_WRITES: Final = frozenset(b"hincrby hincrbyfloat hmset hset".split())
+_READS_OF_ONE_KEY: Final = frozenset(b"get hget hgetall hmget lindex lrange smembers zrange zrangebyscore".split())
 _WITHOUT_DATA: Final = frozenset(
     b"exists expire expireat hexists hlen hsetnx llen lpush persist pexpire pexpireat psetex pttl publish rpush sadd "
     b"scard set setex setnx sismember strlen time ttl type xlen zadd zcard zcount zincrby zrank zscore".split()
@@ -68,6 +70,7 @@ class _Flow:
         self._hashes = {key for command, key in self._calls.values() if command in _HASH_WRITES}
         if any(command == b"hdel" for command, _ in self._calls.values()):
             self._hashes.clear()
+        self._kept = self._kept_keys()
         self.returned: set[bytes] = set()
         self.assigned: defaultdict[bytes, set[bytes]] = defaultdict(set)
         for at, token in enumerate(tokens):
@@ -91,6 +94,32 @@ class _Flow:
             case [b".", b"call" | b"pcall", b"(", name, b"," | b")", *rest] if name[:1] in b"\"'":
                 return name[1:-1].lower(), re.split(rb"[,)]", b"".join(rest))[0]
         return None
+
+    def _kept_keys(self) -> set[bytes]:
+        """Return the texts that certainly name a declared key from which the script removes nothing."""
+        if self._tokens.count(b"call") + self._tokens.count(b"pcall") != len(self._calls):
+            return set()
+        declared = {key: key for _, key in self._calls.values() if _DECLARED_KEY.fullmatch(key)} | self._key_aliases()
+        shrunk = set()
+        for at, (command, key) in self._calls.items():
+            if command in POP_NAMES or command in REMOVAL_NAMES:
+                has_one_key = command not in (b"del", b"unlink") or self._token(at + (10 if b"[" in key else 7)) == b")"
+                if key not in declared or not has_one_key:
+                    return set()
+                shrunk.add(declared[key])
+        return {text for text, key in declared.items() if key not in shrunk} if shrunk else set()
+
+    def _key_aliases(self) -> dict[bytes, bytes]:
+        """Return the variables whose only assignment is ``local name = KEYS[n]``, with that key."""
+        aliases, assignments = {}, Counter[bytes]()
+        for at, token in enumerate(self._tokens):
+            if token == b"=":
+                name, key = self._token(at - 1), b"".join(self._tokens[at + 1 : at + 5])
+                assignments[name] += 1
+                if self._token(at - 2) == b"local" and _DECLARED_KEY.fullmatch(key):
+                    aliases[name] = key
+                    assignments[name] += self._token(at + 5) in _KEEPING
+        return {name: key for name, key in aliases.items() if assignments[name] == 1}
 
     def _note_assignment(self, at: int) -> None:
         """Note the assignment whose `=` is here. Assigning to a field counts for the whole table."""
@@ -171,7 +200,9 @@ class _Flow:
             return {_DATA}
         if (command == b"get" and key in self._counters) or (command in (b"hget", b"hmget") and key in self._hashes):
             return arguments
-        return set() if command in _WITHOUT_DATA else {_DATA}
+        if command in _WITHOUT_DATA:
+            return set()
+        return arguments if command in _READS_OF_ONE_KEY and key in self._kept else {_DATA}
 
     def _suffixes(self, depth: int) -> set[bytes]:
         """Read the fields, indexes and calls after a name."""

@@ -1,8 +1,8 @@
 """Decides whether a script is a pop (pops.py).
 
 A script that only counts must time out: its client would otherwise give up first, resend it, and have it applied twice.
-So a script is a pop only if it removes something, and may return stored data. The leader knows the first from the calls
-of its dry run. Otherwise the script's text decides, which errs towards waiting.
+So a script is a pop only if it may return what it removes. Its text must allow that, which errs towards waiting. On the
+leader, its dry run must also have done so.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ from raftkv.kv.commands.functions import CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import Eval, Mode
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply
+from raftkv.kv.scripts.dry_run import Trace
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.replicated.lua_results import may_return_data
-from raftkv.router.replicated.pops import holds_pop
+from raftkv.router.replicated.script_runs import returns_what_it_took
 from raftkv.router.replicated.script_text import may_remove
 
 _REMEMBERED: Final = 1_000
@@ -55,19 +56,19 @@ class ScriptPops:
 
     Args:
         replica: holds the stored scripts and libraries.
-        calls_of: returns the encoded calls of each run of a script in this node's latest dry run.
+        traces_of: returns each run of a script in this node's latest dry run.
     """
 
-    def __init__(self, replica: ReplicaInterface, calls_of: Callable[[Eval], list[bytes]]) -> None:
+    def __init__(self, replica: ReplicaInterface, traces_of: Callable[[Eval], list[Trace]]) -> None:
         self._replica = replica
-        self._calls_of = calls_of
+        self._traces_of = traces_of
         self._by_sha: dict[bytes, _Verdict] = {}
 
     def pops(self, script: Eval) -> bool:
         """Return whether this node's dry run of `script` has popped; without one, whether it may pop."""
-        if not (runs := self._calls_of(script)):
+        if not (runs := self._traces_of(script)):
             return self.may_pop(script)
-        return self._judge(script).may_return_data and any(holds_pop(calls, self.may_pop) for calls in runs)
+        return self._judge(script).may_return_data and any(map(returns_what_it_took, runs))
 
     def may_pop(self, script: Eval) -> bool:
         """Return whether `script` may pop on some state. One that this node does not have yet may."""
