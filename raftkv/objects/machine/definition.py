@@ -34,7 +34,7 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
-from raftkv.objects.machine.shapes import dropped_part, shape_of
+from raftkv.objects.machine.shapes import dropped_part, shape_of, typed_dict_paths
 from raftkv.objects.machine.state_diff import comparable
 from raftkv.objects.values.refusals import Unstorable, unsupported_note
 from raftkv.objects.values.untyped_parts import UntypedParts
@@ -306,6 +306,7 @@ class Definition:
         columns = [(name, _widen_floats(hints[name]) | UnsetType, UNSET) for name in self.fields]
         self.state: msgspec.msgpack.Decoder[Any] = _decoder(msgspec.defstruct(kind.__name__, columns), kind.__name__)
         self.shape = shape_of({name: hints[name] for name in self.fields})
+        self.typed_dicts = typed_dict_paths({name: hints[name] for name in self.fields})
         self._kind = kind
         hook = getattr(kind, "migrate_state", None)
         self.migration: Callable[[dict[str, Any]], object] | None = None if hasattr(hook, _MARK) else hook

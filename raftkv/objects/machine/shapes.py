@@ -15,6 +15,7 @@ from msgspec import inspect
 from raftkv.objects.machine.records import Shape
 
 _MEMBER: Final = " = "
+_TYPED_DICT: Final = "typed dict"
 _NAMES: Final = {"vartuple": "tuple", "frozenset": "set", "bytearray": "bytes", "memoryview": "bytes"}
 _SCALARS: Final = frozenset({"none", "bool", "int", "float", "str", "bytes"})
 _CONVERTIBLE: Final = ({"int", "float", "enum"}, {"str", "enum"}, {"list", "tuple", "set"})
@@ -22,10 +23,19 @@ _CONVERTIBLE: Final = ({"int", "float", "enum"}, {"str", "enum"}, {"list", "tupl
 
 def shape_of(hints: Mapping[str, Any]) -> Shape:
     """Return the shape of some fields or parameters, given their annotations by name."""
+    return {path: sorted(set(names) - {_TYPED_DICT}) for path, names in _described(hints).items()}
+
+
+def typed_dict_paths(hints: Mapping[str, Any]) -> list[str]:
+    """Return the paths of the TypedDicts, which a shape does not distinguish from other records."""
+    return [path for path, names in _described(hints).items() if _TYPED_DICT in names]
+
+
+def _described(hints: Mapping[str, Any]) -> Shape:
     shape: Shape = {}
     for name, kind in zip(hints, inspect.multi_type_info(hints.values()), strict=True):
         _describe(kind, name, shape, {})
-    return {path: sorted(set(names)) for path, names in shape.items()}
+    return shape
 
 
 def _describe(kind: Any, path: str, shape: Shape, outer: dict[object, str]) -> None:
@@ -41,7 +51,7 @@ def _describe(kind: Any, path: str, shape: Shape, outer: dict[object, str]) -> N
         names += [_name(type(value).__name__) for value in kind.values]
         shape.update({f"{path}{_MEMBER}{value!r}": ["literal"] for value in kind.values})
     elif hasattr(kind, "fields"):
-        names.append("record")
+        names += ["record", _TYPED_DICT] if isinstance(kind, inspect.TypedDictType) else ["record"]
         path += "" if getattr(kind, "tag", None) is None else f"({kind.tag})"
         if kind.cls in outer:
             shape[f"{path}.*"] = [f"as {outer[kind.cls]}"]

@@ -81,6 +81,9 @@ _MAX_DIGESTED_BYTES: Final = 16 << 20
 _CHECKED_QUERY_CALLS: Final = 3
 _CHECKED_QUERY_BYTES: Final = 4 << 10
 """Beyond its first calls, a query is checked only while the state is this small: that serialises it twice."""
+_CLOSELY_CHECKED_QUERY_CALLS: Final = 100
+_CHECKED_BYTES_PER_QUERY: Final = 256
+"""After those calls, a query on a state of n times this size is checked once in n + 1 calls."""
 _WAY_BACK: Final = (
     "check the data; to take this back, run `raftkv backup create DEST --at MOMENT` with a moment before this event "
     "while the cluster's history has it (an hour by default), and restore that backup"
@@ -156,6 +159,8 @@ class MachineState:
         self._reported_changes: set[str] = set()
         self._query_checks: Counter[str] = Counter()
         """How often each query was found to change nothing."""
+        self._unchecked_queries: Counter[str] = Counter()
+        """The calls of each query since then."""
         self._queried_bytes = 0
         """The size of the state at the last such check."""
         self._generation = 0
@@ -283,10 +288,14 @@ class MachineState:
         self.called.clear()
         self._digested_bytes = 0
         contents = self._time_ms, self._saved, shape, digest, self._generation, calls
+        typed_dicts = self._definition.typed_dicts
         if self._corrector is None:
-            return msgspec.msgpack.encode(Saved(self._active, *contents))
+            plain = TypedSaved(self._active, *contents, typed_dicts=typed_dicts) if typed_dicts else None
+            return msgspec.msgpack.encode(plain or Saved(self._active, *contents))
         commands = self._active | {TYPED_SNAPSHOTS: ActiveVersion(1, [])}
-        return msgspec.msgpack.encode(TypedSaved(commands, *contents, self._corrector.types, self._history))
+        return msgspec.msgpack.encode(
+            TypedSaved(commands, *contents, self._corrector.types, self._history, typed_dicts)
+        )
 
     def restore(self, snapshot: bytes) -> None:
         """Replace the state with the output of `snapshot`.
@@ -515,13 +524,20 @@ class MachineState:
         """
         method = self._definition.queries[name]
         arguments = method.arguments(method.encode(args, named))
-        is_due = self._query_checks[name] < _CHECKED_QUERY_CALLS or self._queried_bytes <= _CHECKED_QUERY_BYTES
-        before = self._serialised() if check or is_due else None
+        before = self._serialised() if check or self._is_check_due(name) else None
+        self._unchecked_queries[name] += 1
         try:
             return method.run(self.machine, arguments)
         finally:
             if before is not None:
                 self._check_unchanged(name, before)
+
+    def _is_check_due(self, query: str) -> bool:
+        checks = self._query_checks[query]
+        if self._queried_bytes > _CHECKED_QUERY_BYTES:
+            return checks < _CHECKED_QUERY_CALLS
+        interval = self._queried_bytes // _CHECKED_BYTES_PER_QUERY
+        return checks < _CLOSELY_CHECKED_QUERY_CALLS or self._unchecked_queries[query] >= interval
 
     def _serialised(self) -> bytes | None:
         try:
@@ -537,6 +553,7 @@ class MachineState:
                 "Mark it as a command, or work on a copy; read a defaultdict with get()"
             )
         self._query_checks[query] += 1
+        self._unchecked_queries[query] = 0
         self._queried_bytes = len(before)
 
     # Saving and rollback.

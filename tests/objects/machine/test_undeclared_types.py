@@ -1,5 +1,6 @@
 """A class that declares less than the one that saved a snapshot gets the same values, or is refused."""
 
+from copy import deepcopy
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
@@ -33,6 +34,10 @@ class LooseLine:
 
 class Labels(TypedDict):
     due: date
+
+
+class Offer(TypedDict):
+    price: int
 
 
 class Pair(NamedTuple):
@@ -70,6 +75,7 @@ def reopened(value, declared, new):
         ({Status.DONE: Right.READ | Right.WRITE}, dict[Status, Right], dict),
         ({(ID, 1): "1.5"}, dict[tuple[UUID, int], str], dict),
         ([{"due": DAY}], list[Labels], list),
+        ({"a": {"price": 1}}, dict[str, Offer], dict),  # although Line has such a field
         ({ID: PRICE}, dict[UUID, Any], dict),
         ({}, dict[str, Line], dict),
     ],
@@ -140,12 +146,12 @@ SEARCHES = {
 @pytest.mark.parametrize("declared", [list, list[Status]])
 @pytest.mark.parametrize("search", SEARCHES)
 def test_a_hook_that_would_miss_a_member_is_refused(search, declared):
-    with pytest.raises(UnknownFormat, match="set or dict of members"):
+    with pytest.raises(UnknownFormat, match="set or dict misses"):
         migrated([*Status], declared, SEARCHES[search])
 
 
 def test_a_hook_that_would_miss_a_key_is_refused():
-    with pytest.raises(UnknownFormat, match="set or dict of members"):
+    with pytest.raises(UnknownFormat, match="set or dict misses"):
         migrated({Status.DONE: 5}, dict, lambda counts: counts.get(Status.DONE, 0))
 
 
@@ -162,3 +168,30 @@ def test_a_hook_that_would_miss_a_key_is_refused():
 )
 def test_a_hook_that_finds_its_members_is_not_refused(is_done, declared):
     assert migrated([*Status], declared, lambda values: [*map(is_done, values)], list[bool]) == [False, True]
+
+
+SCALARS = [ID, PRICE, DAY, time(3), timedelta(1), datetime(2024, 1, 2)]
+
+
+@pytest.mark.parametrize("is_declared", [False, True])
+@pytest.mark.parametrize("original", SCALARS, ids=repr)
+def test_a_hook_that_would_miss_a_scalar_is_refused(original, is_declared):
+    kind = type(original) if is_declared else Any
+    for search in (
+        lambda keys: [key in {original} for key in keys],
+        lambda keys: original in keys,
+        lambda keys: deepcopy(keys).get(original),
+    ):
+        with pytest.raises(UnknownFormat, match="set or dict misses"):
+            migrated({original: 5}, dict[kind, int], search)
+
+
+@pytest.mark.parametrize("original", SCALARS, ids=repr)
+def test_a_hook_that_finds_its_scalars_is_not_refused(original):
+    kind, text = type(original), msgspec.to_builtins(original)
+
+    def search(counts):
+        [key] = counts
+        return [counts[text], counts[key], key in {text}, key == original, msgspec.convert(key, kind) in {original}]
+
+    assert migrated({original: 1}, dict[kind, int], search) == [1] * 5

@@ -56,6 +56,19 @@ def test_every_query_of_a_small_state_is_undone_if_it_changes_that(fails):
     assert state.machine.items == [2, 1]
 
 
+def test_a_frequent_query_is_checked_seldom_and_still_caught():
+    state, snapshots = holding("b", "a" * 4_000), []
+    for _ in range(100):
+        state.query("first", (), {}, False)
+    snapshot = state.machine.snapshot
+    state.machine.snapshot = lambda: snapshots.append(None) or snapshot()
+    for _ in range(175):
+        state.query("first", (), {}, False)
+    assert len(snapshots) == 2 * 10
+    with pytest.raises(raftkv.InvalidRequest, match="is a query but changes"):
+        state.query("first", (True,), {}, False)
+
+
 def test_a_large_state_is_serialised_only_for_a_querys_first_calls():
     state = holding("b", "a" * 10_000)
     for _ in range(10):

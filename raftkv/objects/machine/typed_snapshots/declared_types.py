@@ -101,7 +101,7 @@ class _Recovery:
         names = self._shape[path]
         if stored.data and stored.tag in ("$set", "$frozenset"):  # it has its own copy of the members
             return stored
-        if place is None and stored.tag is None and self._needs_declaration(value, names):
+        if place is None and stored.tag is None and self._needs_declaration(value, path):
             self.lost.add(path)
         correction = msgspec.structs.replace(stored, parts=dict(stored.parts), keys=dict(stored.keys))
         is_dict = isinstance(value, dict)
@@ -124,10 +124,13 @@ class _Recovery:
         fields = self._records.get(tagged) or self._records.get(path, {})
         return fields if is_dict else dict(enumerate(fields.values(), start=tagged in self._records))
 
-    def _needs_declaration(self, value: Any, names: list[str]) -> bool:
-        """A record may stay a dict if the program has no class with any of its fields, as for a TypedDict."""
+    def _needs_declaration(self, value: Any, path: str) -> bool:
+        """A record may stay a dict if it was a TypedDict, or if the program has no class with any of its fields."""
+        names = self._shape[path]
         if not isinstance(value, dict):
             return type(value).__name__ not in names
+        if path in self._saved.typed_dicts:
+            return False
         records = (fields for known, fields in self._known.items() if not issubclass(known, Enum))
         return "dict" not in names and any(not fields.keys().isdisjoint(value) for fields in records)
 

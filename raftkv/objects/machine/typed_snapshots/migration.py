@@ -4,7 +4,7 @@ The hook gets plain values, as from any snapshot. Each that has a correction is 
 so a value gets its type back wherever the hook moves it. A value that the hook creates keeps its own type.
 
 A hook may take such a scalar for the original. So it equals the original, and arithmetic on its text is refused, as
-is a search for it among an enum's members.
+is a search for it in a set or dict of originals.
 """
 
 from __future__ import annotations
@@ -42,14 +42,18 @@ class _Scalar:
             return super().__eq__(other)
         if isinstance(other, Enum) and type(self.original) in _SCALARS:  # the new class does not name its enum
             other = other.value
-        return bool(self.original == other) or super().__eq__(other)
+        if super().__eq__(other) is True:
+            return True
+        if self.original == (other.original if isinstance(other, _Scalar) else other):
+            self.lookups.note_match()
+            return True
+        return NotImplemented
 
     def __ne__(self, other: object) -> bool:
         return not self == other
 
     def __hash__(self) -> int:
-        plain = super().__hash__()
-        return self.lookups.choose_hash(self.original, plain) if isinstance(self.original, Enum) else plain
+        return self.lookups.choose_hash(self.original, super().__hash__())
 
 
 class _QuantityText(_Scalar, str):
@@ -98,7 +102,7 @@ def migrate(
     """Return the state that `hook` makes of `state`, and its types.
 
     Raises:
-        TypeError: The result depends on a search for an enum's value among its members, which misses.
+        TypeError: The result depends on a search for a plain value among originals, which misses.
         Exception: Anything that the hook raises.
     """
     stored = types or Types({}, [], [])
@@ -119,8 +123,8 @@ def migrate(
             other = b""
         if probe.matches - usual.matches and other != migrated[0]:
             raise TypeError(
-                "migrate_state gets an enum's member as its value, which a set or dict of members does not find; "
-                "convert it first, as in Status(value) in {Status.DONE}"
+                "migrate_state gets an enum's member as its value, and a UUID, Decimal, date or time as text, so a lookup "
+                "in a set or dict misses; convert first, as in Status(value) in {Status.DONE} or str(day) in saved_days"
             )
     return migrated
 
