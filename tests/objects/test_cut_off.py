@@ -66,6 +66,30 @@ def test_a_node_is_cut_off_if_a_majority_has_long_been_out_of_reach(
     assert bool(waiting.cut_off(raft, connected.__contains__, leaderless_ms, election_timeout_ms)) == is_cut_off
 
 
+@pytest.mark.parametrize(
+    ("verdicts", "refused_after_s"),
+    [([None] * 9, 7), (["", "", "no leader"], 7), ([""] * 9, None), ([""] * 8 + [None], None)],
+)
+def test_the_waits_of_a_machine_and_of_its_node_do_not_add_up(verdicts, refused_after_s, monkeypatch):
+    """Each probe fails after 2 s, and then gets the node's next verdict on whether it is cut off."""
+    clock, pending = SimpleNamespace(now_s=0), list(verdicts)
+    monkeypatch.setattr(contact, "monotonic", lambda: clock.now_s)
+    follower = SimpleNamespace(entry_id=(1, 0), following=True)
+    watched = contact.Contact(SimpleNamespace(node=None, closed=False), SimpleNamespace(name="rights"), follower)
+
+    def probe():
+        clock.now_s += 2
+        return "no majority", pending.pop(0)
+
+    def wait(seconds):
+        clock.now_s += max(seconds, 0)
+        return not pending or outcome(watched.check) == "refused"
+
+    watched._probe = probe
+    watched._keep_probing(SimpleNamespace(wait=wait))
+    assert (clock.now_s if outcome(watched.check) == "refused" else None) == refused_after_s
+
+
 def plain_reads(node):
     sessions, online, row = ReplicatedDict(node, "sessions"), ReplicatedSet(node, "online"), ReplicatedList(node, "row")
     pickled = pickle.loads(pickle.dumps(sessions))  # noqa: S301

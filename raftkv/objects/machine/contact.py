@@ -6,7 +6,6 @@ lost one, so a thread compares the state with a linearizable read every second.
 
 from __future__ import annotations
 
-import math
 import threading
 from contextlib import suppress
 from time import monotonic
@@ -51,21 +50,29 @@ class Contact:
             )
 
     def _keep_probing(self, closed: threading.Event) -> None:
-        place, failing_since_s = self._follower.entry_id, math.inf
-        while not closed.wait(PROBE_SECONDS) and self._follower.following and not self._where.closed:
-            problem, before, place = self._probe(), place, self._follower.entry_id
-            failing_since_s = min(failing_since_s, monotonic()) if problem and place == before else math.inf
-            self._stalled = (place, problem) if monotonic() - failing_since_s > LIMIT_SECONDS else None
+        place = self._follower.entry_id
+        began_s = confirmed_s = excused_s = monotonic()
+        while not closed.wait(began_s + PROBE_SECONDS - monotonic()):
+            if not self._follower.following or self._where.closed:
+                return
+            began_s = monotonic()
+            (problem, cut_off), before, place = self._probe(), place, self._follower.entry_id
+            now_s = monotonic()
+            if not problem or place != before:
+                confirmed_s = excused_s = now_s
+            elif cut_off == "":  # nobody can write, as in a long election
+                excused_s = now_s
+            silent_s = now_s - (confirmed_s if cut_off else excused_s)  # a node that is cut off has already waited
+            self._stalled = (place, problem) if silent_s > LIMIT_SECONDS else None
 
-    def _probe(self) -> str:
-        """Return why the state may lack acknowledged calls, or an empty string."""
+    def _probe(self) -> tuple[str, str | None]:
+        """Return why the state may lack acknowledged calls, or an empty string, and what `reason_in` says of the node."""
         try:
             last = self._journal.last(2 * PROBE_SECONDS)
         except Refused as error:
-            with suppress(RaftkvError):  # the node may know that nobody can write, as in a long election
-                if reason_in(self._where.client().in_bytes().within(PROBE_SECONDS).info("raft")) == "":
-                    return ""
-            return str(error)
+            with suppress(RaftkvError):
+                return str(error), reason_in(self._where.client().in_bytes().within(PROBE_SECONDS).info("raft"))
+            return str(error), None
         except RaftkvError as error:
-            return str(error)
-        return "its node lacks later calls" if self._follower.entry_id < last else ""
+            return str(error), None
+        return "its node lacks later calls" if self._follower.entry_id < last else "", None
