@@ -188,8 +188,9 @@ class DictAside(Aside[Value]):
 
     def _storing(self, key: bytes, field: bytes, stored: bytes) -> CommandQueue:
         """Return the command that stores the item unless `field` exists. Its reply is 1 if it has."""
+        queue = CommandQueue()
         if (ttl_ms := self._ttls_ms.get(stored)) is None:
-            return CommandQueue().hsetnx(key, field, stored)
-        return CommandQueue().run(
-            Command((b"RAFTKV.HCAS", key, field, stored, b"PX", b"%d" % ttl_ms), Kind.WRITE, as_is)
-        )
+            queue.hsetnx(key, field, stored)
+        else:
+            queue.run(Command((b"RAFTKV.HCAS", key, field, stored, b"PX", b"%d" % ttl_ms), Kind.WRITE, as_is))
+        return queue
