@@ -8,12 +8,13 @@ from contextlib import suppress
 from typing import Final
 
 import click
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.backup_lag import backup_summary
 from raftkv.admin.diagnosis.checks import history_summary, trouble_of
 from raftkv.admin.diagnosis.survey import files_lost, full_nodes
+from raftkv.admin.servers import is_client_port
 from raftkv.admin.sharding.groups import FoundGroup, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
@@ -104,7 +105,8 @@ def _print_cluster(known: ClusterStatus, groups: list[FoundGroup], admin: Admin)
 def _print(known: ClusterStatus, title: str, admin: Admin) -> None:
     version = known.machine_version or "unknown"
     print_paragraph(f"{title}  leader {known.leader or 'none'}  term {known.term}  version {version}")
-    print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in known.nodes], optional=_OPTIONAL)
+    nodes = [node if is_client_port(node.client) else replace(node, client=None) for node in known.nodes]
+    print_table(_COLUMNS, [[getattr(node, column) for column in _COLUMNS] for node in nodes], optional=_OPTIONAL)
     if known.report is not None and known.report.history is not None:
         print_paragraph(f"history on {known.report.name}: {history_summary(known.report.history)}")
     if summary := backup_summary(admin, known):

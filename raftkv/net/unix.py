@@ -7,11 +7,13 @@ import socket
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 SOCKET_NAME: Final = "socket"
+SHARED_FOLDER: Final = ".shared"
+"""The folder of `storage.meeting_point` in a data directory."""
 _MAX_ADDRESS_BYTES: Final = 100
 """The address of a Unix socket holds little more than this."""
 
@@ -53,10 +55,20 @@ def client_socket_in(data_dir: Path) -> Path:
 
 
 def connect_client_socket(path: Path) -> socket.socket:
-    """Like `connect_unix`. A plain file at `path` holds the path of the socket; see `server.client_socket`."""
+    """Like `connect_unix`. A plain file at `path` holds the path of the socket; see `server.client_socket`.
+
+    A shared node has that socket only while its host was given no port, so it is also reached as its processes reach it.
+    """
     try:
         return connect_unix(Path(os.fsdecode(path.read_bytes())) if path.is_file() else path)
+    except PermissionError as error:
+        raise PermissionError(
+            'only the account of the node may use its socket; for other accounts, give the node client="HOST:PORT"'
+        ) from error
     except (FileNotFoundError, ConnectionRefusedError, ValueError) as error:
+        if path == client_socket_in(data_dir := path.parent.parent):
+            with suppress(OSError):
+                return connect_unix(data_dir / SHARED_FOLDER / SOCKET_NAME)
         raise ConnectionRefusedError(
             "no node listens there; an embedded node has this socket while it runs, unless it has a client port"
         ) from error

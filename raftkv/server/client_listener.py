@@ -36,8 +36,8 @@ _FINISH_ROUNDS: Final = 20
 """A stopping node reads incomplete requests until nothing moves for `_QUIET_SECONDS`, at most this many times."""
 _PROTECTED: Final = Failure(
     "DENIED",
-    "this node knows no password, so it serves only its own machine. Give the nodes one (--password-file, password= "
-    "or a SyncObj's clientPassword=), or --insecure (insecure=True) if the network is trusted",
+    "the default user has no password here, so this node serves only its own machine. Give the nodes one "
+    "(--password-file, password= or a SyncObj's clientPassword=), or --insecure (insecure=True) if the network is trusted",
 )
 _TLS_REQUIRED: Final = b"-ERR this port requires TLS; use raftkvs://, rediss:// or --tls-ca\r\n"
 

@@ -51,8 +51,10 @@ def bound_socket(path: Path) -> Iterator[socket.socket]:
                 path.write_bytes(os.fsencode(elsewhere))
                 stack.callback(_remove, path, path.stat())
         except OSError as error:
+            is_left_over = isinstance(error, PermissionError) and os.path.lexists(path.parent)
+            advice = f"Delete {path.parent} if another account has left it. Or give" if is_left_over else "Give"
             raise StorageError(
-                f"the node cannot make its socket {path}: {error}. Give client=None to open no socket, or "
+                f"the node cannot make its socket {path}: {error}. {advice} client=None to open no socket, or "
                 'client="HOST:PORT" to open a port'
             ) from error
         yield listener

@@ -30,7 +30,10 @@ def join_refusal(
     if caller.is_inquiry and caller.node in (OBSERVER, BOOTSTRAP):
         return None
     if settings.solitary and all(member.id == name for member in members):
-        return f'{name} runs alone and accepts no other node; give that Node an address, as in peer="{settings.peer}"'
+        return (
+            f'{name} runs alone and accepts no other node; give that Node an address, as in peer="{settings.peer}", '
+            'and initial_cluster_state="existing"'
+        )
     is_protected = settings.secret is not None or (settings.tls is not None and not settings.tls_optional)
     if settings.password is None or is_protected or settings.insecure or has_proof or not has_data:
         return None

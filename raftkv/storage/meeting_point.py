@@ -15,14 +15,12 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import DirectoryInUse, StorageError
-from raftkv.net.unix import connect_unix, unix_address
+from raftkv.net.unix import SHARED_FOLDER, SOCKET_NAME, connect_unix, unix_address
 from raftkv.storage.change_counter import ChangeCounter
 from raftkv.storage.disk import DirectoryLock, OsDisk
 from raftkv.storage.program_record import ProgramRecord
 
-_FOLDER: Final = ".shared"
 _LOCK: Final = "LOCK"
-_SOCKET: Final = "socket"
 _COUNTER: Final = "changes"
 _PROGRAM: Final = "program"
 _BACKLOG: Final = 1024
@@ -52,7 +50,7 @@ class MeetingPoint:
     """
 
     def __init__(self, data_dir: Path) -> None:
-        self._disk = OsDisk(OsDisk(data_dir.absolute()).root / _FOLDER)
+        self._disk = OsDisk(OsDisk(data_dir.absolute()).root / SHARED_FOLDER)
         self._listener: socket.socket | None = None
 
     @property
@@ -79,7 +77,7 @@ class MeetingPoint:
         Raises:
             StorageError: the file system does not support sockets.
         """
-        path = self._disk.root / _SOCKET
+        path = self._disk.root / SOCKET_NAME
         with socket.socket(socket.AF_UNIX) as listener:
             self._listener = listener
             try:
@@ -102,11 +100,11 @@ class MeetingPoint:
 
     def connect(self) -> socket.socket:
         """Connect to the node without waiting. Raises `OSError` if no process serves it."""
-        return connect_unix(self._disk.root / _SOCKET)
+        return connect_unix(self._disk.root / SOCKET_NAME)
 
     def socket_identity(self) -> int:
         """Return a number that differs for each host. Raises `OSError` if there is no socket."""
-        status = (self._disk.root / _SOCKET).stat()
+        status = (self._disk.root / SOCKET_NAME).stat()
         return hash((status.st_ino, status.st_ctime_ns))
 
     def counter(self, socket_identity: int) -> ChangeCounter | None:
@@ -121,7 +119,7 @@ class MeetingPoint:
 
 def socket_path(data_dir: Path) -> Path:
     """Return the path of the socket of the shared node in `data_dir`."""
-    return data_dir.absolute() / _FOLDER / _SOCKET
+    return data_dir.absolute() / SHARED_FOLDER / SOCKET_NAME
 
 
 def has_socket(data_dir: Path) -> bool:

@@ -7,6 +7,7 @@ import operator
 import socket
 import stat
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -89,6 +90,35 @@ def test_other_processes_reach_it_across_a_restart(site, name, shared):
     assert not socket_of(node).parent.exists()
 
 
+@pytest.mark.long
+def test_the_url_of_a_shared_node_reaches_a_host_that_has_a_port(site):
+    with site.node(data_dir=site.root / "data", secret=None, shared=True) as host:
+        host.client.set("key", "value")
+        with bare(site, site.root / "data", shared=True) as attached, raftkv.connect(attached.url) as client:
+            assert not socket_of(attached).exists()
+            assert client.get("key") == b"value"
+            assert command("get", "key", "--server", site.root / "data") == "value"
+            host.close()
+            assert client.get("key") == b"value"
+
+
+def test_another_account_learns_how_to_reach_the_node(site, monkeypatch):
+    def refuse(path):
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr("raftkv.net.unix.connect_unix", refuse)
+    with pytest.raises(raftkv.Unavailable, match='client="HOST:PORT"'):
+        raftkv.connect(bare(site, site.root / "data").url, timeout=0.05).get("key")
+
+
+@pytest.mark.long
+def test_a_status_shows_no_address_for_a_member_without_a_port(site):
+    members = {name: site.peers[name] for name in ("n1", "n2")}
+    first, second = (raftkv.Node(site.root / name, name=name, cluster=members) for name in members)
+    with closing(first.start(serving=False)), second:
+        assert "127.0.0.1:0" not in command("status", "--server", second.url)
+
+
 def test_a_workers_child_has_the_url_of_the_ephemeral_node_that_it_borrows(site, monkeypatch):
     with bare(site, None) as node:
         url = node.url
@@ -130,7 +160,7 @@ def test_a_temporary_folder_that_is_not_the_nodes_own_is_refused(site):
     node = bare(site, None)
     socket_of(node).parent.symlink_to(site.root)
     try:
-        with pytest.raises(raftkv.errors.StorageError, match="client=None"):
+        with pytest.raises(raftkv.errors.StorageError, match=r"Delete .* client=None"):
             node.start()
     finally:
         socket_of(node).parent.unlink()
@@ -171,7 +201,7 @@ def test_redirecting_a_directory_moves_the_clients_of_its_socket(site):
 @pytest.mark.parametrize("settings", [{}, {"cluster_name": "shop"}, {"client": None, "password": "a password"}])
 def test_a_node_without_a_peer_address_lets_no_node_join(site, settings):
     with bare(site, site.root / "data", **settings) as node:
-        with pytest.raises(raftkv.Unavailable, match="peer="):
+        with pytest.raises(raftkv.Unavailable, match=r"peer=.*initial_cluster_state="):
             join(site, password=settings.get("password"), timeout=1)
         assert len(node.status().nodes) == 1
 

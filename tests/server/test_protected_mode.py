@@ -50,6 +50,7 @@ def assert_denied(address):
     with connect(address) as client, pytest.raises(ReplyError) as refusal:
         client.call("SET", "key", "x" * 1_000_000)  # the reply must survive unread input
     assert refusal.value.code == "DENIED"
+    assert "the default user" in str(refusal.value)  # other users may have passwords
 
 
 @pytest.mark.usefixtures("remote")
