@@ -72,14 +72,15 @@ def find_later_run(catalog: Catalog, own: Source, write: LastWrite, start_index:
         write: the directory's last write.
         start_index: its last entry when this run began. None if other voters may have written since.
     """
-    log = catalog.log_of(own)
-    if not (heirs := catalog.heirs_of(own)):
-        is_earlier_copy = start_index is not None and _is_ahead(log, start_index)
-        return LaterRun(log.name, is_same_directory=True) if is_earlier_copy else None
+    log, heirs = catalog.log_of(own), catalog.heirs_of(own)
     for heir in heirs:
         if (restored := _restored_of(catalog, heir, log)) and _reaches(restored, write):
             return LaterRun(heir.name, has_all_writes=True)
-    return next((LaterRun(heir.name) for heir in heirs if _has_changed_since(catalog, heir, log)), None)
+    for heir in heirs:
+        if _has_changed_since(catalog, heir, log):
+            return LaterRun(heir.name)
+    is_earlier_copy = start_index is not None and _is_ahead(log, start_index)
+    return LaterRun(log.name, is_same_directory=True) if is_earlier_copy else None
 
 
 def _is_write(entry: Entry | Record) -> bool:

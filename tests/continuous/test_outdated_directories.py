@@ -117,10 +117,12 @@ def test_a_directory_whose_writes_were_rolled_back_is_not_called_dispensable(pro
     program.assert_refused("a", NEEDED)
 
 
-def test_a_copy_that_has_reused_indexes_is_not_called_dispensable(program):
+@pytest.mark.parametrize("later_run", [Program.add, Program.read])
+def test_a_copy_that_has_reused_indexes_is_not_called_dispensable(program, later_run):
     program.add("a")
     program.copy("a", "copy")
-    assert [program.add(name) for name in "aab"] == [2, 3, 4]
+    assert [program.add(name) for name in "aaa"] == [2, 3, 4]
+    later_run(program, "b")
     program.add_without_upload("copy", 100)
     program.assert_refused("copy", NEEDED)
 
