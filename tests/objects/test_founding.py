@@ -40,6 +40,14 @@ def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site)
 
 
 @pytest.mark.long
+def test_the_status_of_a_refused_node_names_the_setting(site):
+    site.node().start()
+    site.node("n2", join=site.peers["n1"], client=site.peers["n3"]).start(serving=False)
+    for command in "status", "doctor":
+        eventually(lambda command=command: "initial_cluster_state" in run(command, "--server", site.peers["n3"]).output)
+
+
+@pytest.mark.long
 def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
     with site.node(grows=True) as founder:
         site.node("n2", join=site.peers["n1"], standby=True).start()
