@@ -350,3 +350,10 @@ def a_recovered_epoch_spares_the_former_leader(patch):
         return replace_identity(disk, replace(identity, spares_leader=True))
 
     patch.setattr(force_new_cluster, "replace_identity", sparing)
+
+
+@plant_in_servers(rules.SPARES_MAJORITY, "empty-node-remembers-a-recovered-voter", pattern="has no leader")
+def a_recovered_node_forgets_its_starts(patch):
+    """Its history claims to be complete, so a peer that remembers an earlier start marks it as an old copy."""
+    empty = start_record.History(stopped=True)
+    patch.setattr(force_new_cluster, "reset_history", lambda disk, wall_ms: start_record.store_history(disk, empty))
