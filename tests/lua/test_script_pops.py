@@ -8,7 +8,7 @@ from raftkv.kv.replies import OK
 from raftkv.kv.scripts import dry_run
 from raftkv.router.replicated import pops
 from raftkv.router.replicated.lua_results import may_return_data
-from raftkv.router.replicated.script_runs import returns_what_it_took
+from raftkv.router.replicated.script_runs import has_popped
 from raftkv.router.replicated.script_text import may_remove
 from raftkv.router.replicated.session import LATE, NOTHING
 from raftkv.sim.env.interpreter import ADD, TAKE, TAKE_SHA, ScriptedInterpreter
@@ -112,7 +112,8 @@ def test_the_text_decides_if_the_dry_run_was_too_large_to_keep(monkeypatch):
         ({"SET n 0 get": b"42"}, b"42", True),
         ({"LRANGE q 0 0": [b"job"], "LTRIM q 1 -1": OK, "RPUSH busy job": 1}, [b"job"], True),
         ({"HGETALL job": {b"n": b"1"}, "DEL other job": 1}, [b"n", b"1"], True),
-        ({"LPOP q": None}, b"empty", False),
+        ({"LPOP q": None}, None, True),
+        ({"LPOP q": None, "INCR polls": 1}, b"empty", False),
         ({"RPOP hits": b"1700", "LPUSH hits 1800": 3}, [1, b"0.5"], False),
         ({"GET profile": b"ann", "DEL cache": 1}, b"ann", False),
         ({"ZRANGE q 0 0": [b"job"], "ZREM q other": 0}, [b"job"], False),
@@ -123,7 +124,7 @@ def test_the_text_decides_if_the_dry_run_was_too_large_to_keep(monkeypatch):
 )
 def test_a_dry_run_shows_whether_the_reply_carries_what_was_removed(calls, result, is_pop):
     trace = dry_run.Trace([(request.encode().split(), reply) for request, reply in calls.items()], result)
-    assert returns_what_it_took(trace) is is_pop
+    assert has_popped(trace) is is_pop
 
 
 def test_a_script_that_timed_out_by_its_calls_is_not_run_again():

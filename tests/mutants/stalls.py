@@ -82,7 +82,7 @@ def every_script_that_removes_waits(patch: pytest.MonkeyPatch) -> None:
 @plant("pop-delivery", by=Checks((test_script_pops.test_a_script_that_returns_other_data_than_it_removes_times_out,)))
 def the_leader_ignores_its_dry_run(patch: pytest.MonkeyPatch) -> None:
     """A script that charges an account and drops a cache waits, is resent, and charges twice."""
-    patch.setattr(script_pops, "returns_what_it_took", lambda trace: True)
+    patch.setattr(script_pops, "has_popped", lambda trace: True)
 
 
 @plant("load-waits", by=Checks((partial(test_waiting.test_time_in_a_moving_queue_does_not_count, {}),)))

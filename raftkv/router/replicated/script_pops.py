@@ -19,7 +19,7 @@ from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import Trace
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.replicated.lua_results import may_return_data
-from raftkv.router.replicated.script_runs import returns_what_it_took
+from raftkv.router.replicated.script_runs import has_popped
 from raftkv.router.replicated.script_text import may_remove
 
 _REMEMBERED: Final = 1_000
@@ -68,7 +68,7 @@ class ScriptPops:
         """Return whether this node's dry run of `script` has popped; without one, whether it may pop."""
         if not (runs := self._traces_of(script)):
             return self.may_pop(script)
-        return self._judge(script).may_return_data and any(map(returns_what_it_took, runs))
+        return self._judge(script).may_return_data and any(map(has_popped, runs))
 
     def may_pop(self, script: Eval) -> bool:
         """Return whether `script` may pop on some state. One that this node does not have yet may."""

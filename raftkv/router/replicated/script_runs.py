@@ -21,10 +21,15 @@ _ADDITIONS: Final = frozenset(b"lpush rpush xadd zadd".split())
 _NUMBER: Final = re.compile(rb"[-+.\de]*")
 
 
-def returns_what_it_took(trace: Trace) -> bool:
-    """Return whether the result has a value that the script took, or text that it may have derived from one."""
-    taken = _taken(trace)
-    return bool(taken) and any(value in taken or not _NUMBER.fullmatch(value) for value in _values(trace.result))
+def has_popped(trace: Trace) -> bool:
+    """Return whether the result has a value that the script took, or text that it may have derived from one.
+
+    A script whose only writes are pops that found nothing counts too, like such an LPOP. Repeating it does no harm.
+    """
+    if taken := _taken(trace):
+        return any(value in taken or not _NUMBER.fullmatch(value) for value in _values(trace.result))
+    writes = [request for request, _ in trace.calls if (spec := find_spec(request[0])) and spec.kind is not Kind.READ]
+    return bool(writes) and all(request[0].lower() in POP_NAMES - {b"getset"} for request in writes)
 
 
 def _taken(trace: Trace) -> set[bytes]:
