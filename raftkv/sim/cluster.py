@@ -209,20 +209,7 @@ class Cluster:
             while self.schedule.now_us < FORMING_MS * 1_000 and not self.checker.formed:
                 self.schedule.step()
         self.faults_began_ms = self.schedule.now_us // 1_000
-        if self.swarm.subscribers:
-            self.subscribers.begin(self.machines)
-        else:  # publishers do not read their replies, so they would miss the refusal of a node that lacks its users
-            self.users.begin(self.machines)
-        if self.swarm.notifications:
-            self.notifications.begin(self.machines)
-        if self.swarm.tuning.router.emulates_redis:
-            self.caches.begin(self.machines)
-        if self.swarm.coordination:
-            fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
-            self.coordination.begin(self.machines, fastest_clock)
-        if self.swarm.resend_after_ms:
-            scripts, users = self.swarm.load.scripts > 0, not self.swarm.subscribers
-            self.resenders.begin(self.machines, self.swarm.resend_after_ms, scripts=scripts, users=users)
+        self._begin_programs()
         self.faults.begin(self.planned_faults)
         fault_phase_ms = (
             self.swarm.fault_phase_ms
@@ -272,6 +259,22 @@ class Cluster:
             second = Cluster(self.seed, Run(swarm=successor_swarm(self.swarm), node_class=self._node_class), self)
             (refound if self.swarm.successor == "refounding" else restore)(self, second, stream(self.seed, "restarts"))
         return self._outcome()
+
+    def _begin_programs(self) -> None:
+        if self.swarm.subscribers:
+            self.subscribers.begin(self.machines)
+        else:  # publishers do not read their replies, so they would miss the refusal of a node that lacks its users
+            self.users.begin(self.machines)
+        if self.swarm.notifications:
+            self.notifications.begin(self.machines)
+        if self.swarm.tuning.router.emulates_redis:
+            self.caches.begin(self.machines)
+        if self.swarm.coordination:
+            fastest_clock = MAX_CLOCK_RATE if self.swarm.rates.clock_rate else max(self.swarm.clock_rates)
+            self.coordination.begin(self.machines, fastest_clock)
+        if self.swarm.resend_after_ms:
+            scripts, users = self.swarm.load.scripts > 0, not self.swarm.subscribers
+            self.resenders.begin(self.machines, self.swarm.resend_after_ms, scripts=scripts, users=users)
 
     def _stopped_members(self) -> set[str]:
         return {member.id for member in self.checker.members} - {node.name for node in self.nodes}
