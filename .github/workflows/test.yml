@@ -38,7 +38,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [quick, simulation, lint, slow, programs, mutants]
+        job: [lint, simulation, quick, slow, programs, mutants]
     steps:
       - uses: actions/checkout@v5
         with:
