@@ -35,7 +35,7 @@ def with_socket(servers: str) -> str:
     if "://" in servers or not servers or "\0" in servers:
         return servers
     path = expand_path(servers).absolute()
-    is_path = servers.startswith(("/", ".", "~")) or ("/" in servers and os.path.exists(path))
+    is_path = servers.startswith(("/", ".", "~/")) or ("/" in servers and os.path.exists(path))
     if is_path and path.name == SOCKET_NAME and not os.path.isdir(path):
         return socket_url(path)
     return socket_url(client_socket_in(path)) if is_path or os.path.exists(client_socket_in(path)) else servers
