@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import time
 from uuid import UUID
 
@@ -183,6 +184,14 @@ def own_values(node, keys):
     return found
 
 
+def start_trusted_copy(node):
+    """Start a sole voter whose settings do not found it. It waits, because an unpacked directory is a copy."""
+    node.start()
+    code = wait_until("the alarm", lambda: re.search(r"--trust-copy (copy-\w+)", node.log_path.read_text()))[1]
+    node.stop()
+    node.start("--trust-copy", code)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("source", ["directories", "backups"])
 @pytest.mark.parametrize("release", [*COMMITS][3:])
@@ -195,7 +204,9 @@ def test_each_key_of_a_split_cluster_is_served_by_one_group(release, source, tmp
         for node, backup in zip((home, child), backups, strict=True):
             if source == "backups":
                 run("backup", "restore", backup, "--data-dir", node.data_dir, "--name", node.name, "--peer", node.peer)
-            node.start()
+                node.start()
+            else:
+                start_trusted_copy(node)
         for node in (home, child):
             wait_until("a leader", lambda node=node: node.own_status()["role"] == "leader")
         if source == "backups":
