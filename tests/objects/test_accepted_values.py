@@ -100,7 +100,7 @@ def test_a_private_attribute_need_not_fit_json():
 @pytest.mark.long
 @pytest.mark.parametrize("edit", ["add", "remove", "rename", "default"])
 def test_a_harmless_edit_is_never_refused(edit):
-    """The new class may also use another library. It writes back what it has read, or an unchanged copy."""
+    """The new class may also use another library. It writes back what it has read, or a copy as in `modify`."""
     for seed in range(10):
         random = Random(seed)
         record = drawn.draw_record(random)
@@ -109,5 +109,5 @@ def test_a_harmless_edit_is_never_refused(edit):
             for one in (record, drawn.edited(random, record, edit))
         )
         stored = old.encode(drawn.data_of(record, seed))
-        for value in (new.decode(stored), deepcopy(new.decode(stored))):
-            assert old.peek(new.encode(value, stored)) == old.peek(stored), seed
+        for value, derived in ((new.decode(stored), False), (deepcopy(new.decode(stored)), True)):
+            assert old.peek(new.encode(value, stored, derived=derived)) == old.peek(stored), seed

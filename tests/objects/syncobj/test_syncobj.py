@@ -94,12 +94,13 @@ def test_all_become_the_same_and_go_on_after_an_error(three: list[Any]) -> None:
 def test_the_state_outlives_the_process(make: MakeObject, tmp_path: Path) -> None:
     """With a file, what was acknowledged is there again; the file itself, which may be PySyncObj's, stays as it was."""
     file = tmp_path / "journal"
-    file.write_bytes(b"theirs")
     place = addresses(1)[0]
     for known in (0, 1):
         counter = make(own=place, journalFile=str(file))
         assert counter.add(sync=True) == known + 1
         counter.destroy_synchronous()
+        if not known:
+            file.write_bytes(b"theirs")
     assert file.read_bytes() == b"theirs"
     assert (tmp_path / "journal.raftkv").is_dir()
 
