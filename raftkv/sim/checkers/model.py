@@ -219,7 +219,7 @@ class Model:
                 if write.sha == ADD_SHA:
                     self._apply_write(IncrementBy(write.keys[0], int(write.arguments[0])))
                 elif write.sha == TAKE_SHA:  # any other is aborted
-                    self._apply_write(ListPop(qualified(write.keys[0], database), left=True, count=None))
+                    self._apply_write(ListPop(qualified(write.keys[0], write.database), left=True, count=None))
             elif isinstance(write, Clear):
                 self._flush(database)
             elif isinstance(write, SwapDatabases):
