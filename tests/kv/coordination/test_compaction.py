@@ -36,7 +36,8 @@ def test_a_registry_watch_passes_the_dropped_events_unless_one_was_in_its_range(
     for since, keys in ((2, "quiet/ PREFIX"), (3, "busy/a")):
         assert [event[1] for event in driver.run(f"RAFTKV.REGISTRY.WATCH {since} 0 {keys}")[1]] == [b"later"]
     for since, keys in ((1, "quiet/ PREFIX"), (2, "busy/a"), (3, "busy/ PREFIX"), (3, "bu PREFIX")):
-        assert driver.run(f"RAFTKV.REGISTRY.WATCH {since} 0 {keys}").code == "COMPACTED"
+        reply = driver.run(f"RAFTKV.REGISTRY.WATCH {since} 0 {keys}")
+        assert getattr(reply, "code", reply) == "COMPACTED"
 
 
 def test_each_command_drops_a_bounded_part_until_nothing_is_left(monkeypatch):
