@@ -8,6 +8,7 @@ cause.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import UTC, datetime
 from typing import Final
 
 import hiredis
@@ -335,3 +336,11 @@ def as_page(answer: Answer) -> tuple[int, list[bytes]]:
             return int(cursor), as_strings(found)
         case _:
             raise _unexpected(answer)
+
+
+def as_time(answer: Answer) -> datetime:
+    """Convert the seconds and microseconds of TIME to a time in UTC."""
+    match answer:
+        case [bytes(seconds), bytes(microseconds)] if seconds.isdigit() and microseconds.isdigit():
+            return datetime.fromtimestamp(int(seconds), UTC).replace(microsecond=int(microseconds))
+    raise _unexpected(answer)

@@ -7,7 +7,8 @@ import threading
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, Final
+from datetime import UTC, datetime
+from typing import Any, Final, cast
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import AtomicQueue, DeferredWrites, Participant
@@ -88,6 +89,12 @@ class Job:
     fence: int = 0
     writes: JobWrites = field(default_factory=JobWrites, repr=False)
     name: str = ""
+
+    @property
+    def now(self) -> datetime:
+        """The cluster's time in UTC, as from `Client.now`. Each use asks a node. Without a worker, it is the local time."""
+        client = self.writes._committer()
+        return datetime.now(UTC) if client is None else cast("datetime", client.now())
 
 
 RUNNING: Final[ContextVar[tuple[object, Job] | None]] = ContextVar("raftkv_job", default=None)

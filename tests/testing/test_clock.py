@@ -1,7 +1,8 @@
 """`Cluster.advance` and `Cluster.now`, and the parts of `Cluster` that programs already use."""
 
+import asyncio
 import time
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 import redis
@@ -29,6 +30,28 @@ def test_keys_items_and_delays_follow_one_clock(cluster, tasks):
     cluster.advance(timedelta(minutes=2))
     assert state() == (0, 0, {"queued"})
     assert cluster.now() >= due
+
+
+def test_clients_and_jobs_follow_a_skip(cluster, tasks):
+    @tasks.task
+    def plain(job: raftkv.Job) -> datetime:
+        return job.now
+
+    @tasks.task
+    async def awaited(job: raftkv.Job) -> datetime:
+        return job.now
+
+    async def ask():
+        async with raftkv.connect_async(cluster.url, decode_responses=True) as client:
+            return await client.now()
+
+    cluster.advance(timedelta(days=8))
+    handles = [plain.enqueue(), awaited.enqueue()]
+    cluster.run_tasks(tasks)
+    times = [cluster.client.now(), cluster.nodes[0].client.now(), asyncio.run(ask()), *(h.result() for h in handles)]
+    start = datetime.now(UTC) - timedelta(hours=1)
+    assert {((each - start).days, each.tzinfo) for each in times} == {(8, UTC)}
+    assert (raftkv.Job().now - start).days == 0
 
 
 @pytest.mark.long
