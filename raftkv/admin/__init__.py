@@ -1,9 +1,10 @@
-"""Administers a running cluster through its client ports. It serves the command line, and is not public API.
+"""Administers a running cluster through its client and peer ports. It serves the command line, and is not public API.
 
 ::
 
     cluster        `Admin`: some nodes of a cluster, and the login for them
     servers        the text that names those nodes, as a list of addresses or a URL
+    peer_ports     `PeerPorts`: an operator's requests, which prove the cluster secret
     bootstrap      founds a cluster, through the peer ports of its empty nodes
     completion     waits for a membership change or a leadership transfer
     member_plan    previews a membership change

@@ -12,21 +12,24 @@ from typing import Protocol, cast
 
 from msgspec import Struct
 
-from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Payload
+from raftkv.codec.frames import MAX_PAYLOAD_BYTES, FrameDecoder, FrameSender, Payload, Stream
 from raftkv.codec.group_messages import decode_group_message
 from raftkv.codec.handshake import (
     KIND_GROUP_MESSAGE,
     KIND_MESSAGE,
+    KIND_OPERATOR,
     MAX_HANDSHAKE_BYTES,
     Handshake,
     Hello,
 )
+from raftkv.codec.operator_requests import MAX_OPERATOR_BYTES, encode_operator_message
 from raftkv.codec.peer_messages import PeerMessage, Publish, SnapshotOffer, decode_message, encode_message, stream_of
 from raftkv.errors import ProtocolError
 from raftkv.events import EventLogger
 from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
+from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.peer_host import PeerHost
 from raftkv.server.settings import Address
 from raftkv.server.sockets import keep_alive, limit_unsent_bytes
@@ -94,6 +97,8 @@ class ConnectionOwner(Protocol):
     events: EventLogger
     from_groups: dict[Incoming, None]
     host: PeerHost
+    operator: OperatorRequests
+    has_secret: bool
 
     def handshake(self, dialed: NodeId | None) -> Handshake: ...
     def group_handshake(self) -> Handshake: ...
@@ -348,10 +353,32 @@ class Incoming(Connection):
     """A connection that a peer dialed. It carries that peer's messages."""
 
     _link: LinkEvents | None = None
+    _answering: asyncio.Future[None] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.network.handshake_started(self)
+
+    def _shake_hands(self, payload: Payload) -> None:
+        if self._handshake.peer is None or payload.kind != KIND_OPERATOR or self._answering is not None:
+            super()._shake_hands(payload)
+            if self._handshake.peer is not None and self.hello is None:  # an inquiry
+                self._decoder.max_payload_bytes = MAX_OPERATOR_BYTES
+        else:
+            self._stop_timer()
+            self._answering = asyncio.ensure_future(self._answer(payload.data))
+
+    async def _answer(self, request: bytes) -> None:
+        has_secret = self.network.has_secret and self._handshake.has_proof  # otherwise a password may be the proof
+        try:
+            reply = await self.network.operator.answer(request, has_secret=has_secret)
+            self.sender.queue(KIND_OPERATOR, Stream.CONTROL, encode_operator_message(reply))
+            while self.sender:
+                self.transport.write(self.sender.take(WRITE_BYTES))
+        finally:
+            self._answering = None
+            self._finish()
+            self.transport.close()
 
     def opened(self, hello: Hello) -> None:
         self.network.handshake_ended(self)
@@ -382,5 +409,7 @@ class Incoming(Connection):
     def lost(self) -> None:
         self.network.handshake_ended(self)
         self.network.from_groups.pop(self, None)
+        if self._answering is not None:
+            self._answering.cancel()
         if self._link is not None:
             self._link.lost(self)

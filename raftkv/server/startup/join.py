@@ -109,6 +109,13 @@ async def inquire(settings: NodeSettings, contact: Address, *, name: str | None 
 
 async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Address) -> Hello:
     """Complete `handshake` with the node at `contact`, disconnect, and return its `Hello`. Raises like `inquire`."""
+    inquiry, hello = await open_inquiry(handshake, tls, contact)
+    inquiry.transport.close()
+    return hello
+
+
+async def open_inquiry(handshake: Handshake, tls: NodeTls | None, contact: Address) -> tuple[Inquiry, Hello]:
+    """Like `shake_hands`, but also return the connection, which the caller must close."""
     decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
     inquiry = await reach(contact.host, contact.port, CONNECT_SECONDS, partial(_open, tls, contact))
     transport = inquiry.transport
@@ -122,12 +129,13 @@ async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Addres
                 transport.write(handshake.receive(payload))
                 if handshake.refusal is not None:
                     raise HandshakeRefused(handshake.refusal)
-        return handshake.peer
-    finally:
+    except BaseException:
         transport.close()
+        raise
+    return inquiry, handshake.peer
 
 
-class _Inquiry(asyncio.Protocol):
+class Inquiry(asyncio.Protocol):
     """A connection whose input is read from `reader`."""
 
     transport: asyncio.Transport
@@ -149,8 +157,8 @@ class _Inquiry(asyncio.Protocol):
             self.reader.set_exception(exc)
 
 
-async def _open(tls: NodeTls | None, contact: Address, host: str, port: int) -> _Inquiry:
-    inquiry = _Inquiry()
+async def _open(tls: NodeTls | None, contact: Address, host: str, port: int) -> Inquiry:
+    inquiry = Inquiry()
     await dial_peer(tls, contact.host, inquiry, host, port)
     return inquiry
 

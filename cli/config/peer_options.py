@@ -1,0 +1,38 @@
+"""The options with which a command reaches the peer ports. `raftkv init` writes their values to operator.toml."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from raftkv.errors import InvalidSettings
+from raftkv.server.settings import Address
+from raftkv.text.passwords import read_secret
+
+if TYPE_CHECKING:
+    from raftkv.admin.peer_ports import PeerPorts
+
+PEER_SETTINGS: Final = ("cluster", "secret", "tls_cert", "tls_key", "tls_ca")
+"""The argument `only` of `node_options` that gives a command the arguments of `peer_ports`."""
+
+
+def peer_ports(
+    cluster: dict[str, Address] | None,
+    secret_file: Path | None,
+    tls_cert: Path | None,
+    tls_key: Path | None,
+    tls_ca: Path | None,
+) -> PeerPorts:
+    """Return the access that these options describe. Raises `InvalidSettings`."""
+    # Imported here so that the other commands start without loading the server.
+    from raftkv.admin.peer_ports import PeerPorts
+    from raftkv.server.tls import NodeTls
+
+    if cluster is None:
+        raise InvalidSettings("give --config with the file operator.toml from `raftkv init`, or --cluster")
+    tls = None
+    if tls_cert and tls_key and tls_ca:
+        tls = NodeTls(tls_cert, tls_key, tls_ca, hosts={})
+    elif tls_cert or tls_key or tls_ca:
+        raise InvalidSettings("the peer ports need all of --tls-cert, --tls-key and --tls-ca, or none")
+    return PeerPorts(cluster, b"" if secret_file is None else read_secret(secret_file, what="--secret-file"), tls)
