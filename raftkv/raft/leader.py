@@ -242,7 +242,7 @@ class Leader:
             missing = ", ".join(sorted(view.voting - alive)) or ", ".join(view.configuration.replaced)
             raise Busy(
                 f"no quorum would be left: {missing} cannot be reached, and the {len(voters)} voters "
-                f"{', '.join(voters)} tolerate the failure of only {len(voters) - majority(len(voters))}"
+                f"{', '.join(voters)} need a majority of {majority(len(voters))}"
             )
 
     def _is_caught_up(self, node: NodeId) -> bool:

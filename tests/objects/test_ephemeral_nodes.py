@@ -67,7 +67,7 @@ def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
         node._timeout_s = 2.0
     with ThreadPoolExecutor(2) as pool:
         for starting in [pool.submit(node.start) for node in nodes[:2]]:
-            with pytest.raises(raftkv.Unavailable, match=r"majority|no quorum"):
+            with pytest.raises(raftkv.Unavailable, match="majority"):
                 starting.result()
     kept = survivor.copy()
     assert kept == {"colour": "blue"}

@@ -258,7 +258,7 @@ def test_4_4_a_change_that_would_stop_the_cluster_is_refused() -> None:
     network = three()
     network["n3"].crash()
     passes(network, 2 * ELECTION)
-    with pytest.raises(Busy, match="n3 cannot be reached, and the 2 voters n1, n3 tolerate the failure of only 0"):
+    with pytest.raises(Busy, match="n3 cannot be reached, and the 2 voters n1, n3 need a majority of 2"):
         change(network, Change(removed=("n2",)))
     change(network, Change(removed=("n3",)))
     passes(network, HEARTBEAT)
