@@ -8,5 +8,5 @@
     export        `backup export`
     wait          `backup wait`
     rollback      `backup rollback`
-    new_location  the step after a recovery or a restore that would fork the backup
+    prune         `backup prune`
 """

@@ -1,8 +1,9 @@
-"""The options with which `raftkv backup` commands get a passphrase and select a state."""
+"""The options with which `raftkv backup` commands get a passphrase, select a state, and ask for consent."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -38,3 +39,11 @@ def read_passphrase(key_file: Path | None, option: str = "--key-file") -> bytes 
     passphrase = read_text(key_file, what=option).strip().encode()
     check_passphrase(passphrase, what=option)
     return passphrase
+
+
+def confirm(question: str) -> None:
+    """End the command unless the user agrees."""
+    with suppress(click.Abort):
+        if click.confirm(question, err=True):
+            return
+    raise click.ClickException("nothing was changed; answer y, or give --yes")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,7 +15,7 @@ from raftkv.errors import BackupError
 from raftkv.history.moments import localized, shown
 from raftkv.history.protocol import Moment
 from raftkv_cli.backups.location import open_location
-from raftkv_cli.backups.options import key_option, read_passphrase, replay_options
+from raftkv_cli.backups.options import confirm, key_option, read_passphrase, replay_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.hints import shell_word
@@ -69,7 +68,7 @@ def rollback(
             plan = Rollback(location, passphrase, store, at, log, reporter.warn, progress)
         _print_plan(plan, new_key_file or backup_key_file)
         if not yes:
-            _confirm()
+            confirm("Roll back?")
         with reporter.progress("uploading") as progress:
             plan.commit(new_passphrase, time.time_ns() // 1_000, progress)
     print_line(f"rolled back {location}")
@@ -107,13 +106,6 @@ def _print_plan(plan: Rollback, key_file: Path | None) -> None:
         print_line("A running instance will be fenced. Keep the program from starting again until this has ended.")
     else:
         print_line("Stop the program first. If it writes on, the backup forks.")
-
-
-def _confirm() -> None:
-    with suppress(click.Abort):
-        if click.confirm("Roll back?", err=True):
-            return
-    raise click.ClickException("nothing was changed; answer y, or give --yes")
 
 
 def _print_next_steps(plan: Rollback, location: Location, key_file: Path | None) -> None:

@@ -110,9 +110,10 @@ class Prune(Struct, frozen=True, tag=True):
     verified: Source
     keep: int
     period_ms: int
+    begun_ms: int
 
     def run(self, session: Session) -> list[str]:
-        return session.backups.prune(self.verified, self.keep, self.period_ms)
+        return session.backups.prune(self.verified, self.keep, self.period_ms, self.begun_ms)
 
 
 class Unrelated(Struct, frozen=True, tag=True):

@@ -103,6 +103,8 @@ class Configuration(Struct, frozen=True, array_like=True):
         autopilot_paused: Whether the autopilot is paused. Replicated so that the next leader knows it too.
         promise_ticks: With leases enabled, how long a node refuses to vote after hearing from a leader, even if its own
             election timeout is shorter. 0 means the node's own election timeout.
+        begun_ms: The Unix time of the recovery or restore that began this epoch, or 0. Replicated because any leader may
+            be the first to reach the backup's location.
     """
 
     members: tuple[Member, ...] = ()
@@ -114,6 +116,7 @@ class Configuration(Struct, frozen=True, array_like=True):
     replaced: tuple[NodeId, ...] = ()
     autopilot_paused: bool = False
     promise_ticks: int = 0
+    begun_ms: int = 0
 
 
 class SnapshotMeta(Struct, frozen=True, array_like=True):

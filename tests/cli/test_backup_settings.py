@@ -67,11 +67,11 @@ def test_a_voter_that_cannot_be_asked_is_named_in_a_note():
     assert _gaps([surveyed]) == []
 
 
-def test_the_advice_on_a_fork_names_both_causes():
+def test_a_fork_is_an_error_with_a_way_out():
     surveyed = survey(["a"])
     report = replace(surveyed.reports["n1"], backup_log=BackupLogReport(1000, problem="2 clusters", forked=True))
     [finding] = CHECKS["backups"](replace(surveyed, reports={"n1": report}))
-    assert all(words in finding.next_step for words in ("raftkv recover", "a new backup_to", "other program"))
+    assert (finding.severity, "raftkv backup prune" in finding.next_step) == ("error", True)
 
 
 @pytest.mark.long

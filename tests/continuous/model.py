@@ -141,9 +141,10 @@ class Span:
 class Cluster:
     """One epoch of a cluster. It begins with one write, and `branch` belongs to its leader."""
 
-    def __init__(self, bucket=None, key=None, store=None, ancestors=()):
+    def __init__(self, bucket=None, key=None, store=None, ancestors=(), *, origin=None, begun_ms=0):
         self.bucket, self.key, self.ancestors = bucket or Bucket(), key, ancestors
         self.id = f"{next(self.bucket.ids):08x}" * 4
+        self.origin, self.begun_ms = origin or {}, begun_ms
         self.driver = Driver(store)
         self.branch = None
         self.purge()
@@ -160,7 +161,7 @@ class Cluster:
     @property
     def source(self):
         store = self.driver.store
-        return replace(source_of(store, self.bucket.now_ms, self.id), **state_facts(store))
+        return replace(source_of(store, self.bucket.now_ms, self.id), **state_facts(store) | self.origin)
 
     @property
     def log(self):
@@ -195,7 +196,7 @@ class Cluster:
     def session(self):
         session = Session("", self.key)
         session.connect = lambda: self.bucket.root
-        session.call(Open(Header(self.source, self.ancestors)))
+        session.call(Open(Header(self.source, self.ancestors), begun_ms=self.begun_ms))
         return session
 
     def upload(self):
@@ -222,7 +223,7 @@ class Cluster:
         source = replace(self.source, clock_ms=self.present.clock_ms) if has_log else self.source
         backups = BackupSet(self.bucket.root, "raftkv", self.id, source.origin)
         backups.add(source, pages_of(self.driver.store), self.key)
-        backups.prune(source, keep)
+        backups.prune(source, keep, begun_ms=self.begun_ms)
         if has_log:
             self.session().call(Prune(keep_in_line))
         return source
@@ -248,3 +249,16 @@ def heir_of(cluster, at=None):
     position = begin_restored_state(store, bucket.now_ms * 1000, encode_configuration(Configuration()))
     parent, *earlier = replay.ancestors
     return Cluster(bucket, store=store, ancestors=(replace(parent, restored_us=position.index), *earlier))
+
+
+def next_epoch_of(cluster, at=None, *, clock_ahead_ms=0):
+    """Return what a recovery or the restore of a manual backup makes of the entries of `cluster` up to `at`."""
+    bucket, source, copy = cluster.bucket, cluster.source, Driver()
+    if at is None:
+        copy.store.write(dict(cluster.driver.store.scan(b"", b"\xff" * 9)))
+    else:
+        copy.follow(cluster.driver.log[:at])
+    bucket.now_ms += 1000
+    begin_restored_state(copy.store, bucket.now_ms * 1000, encode_configuration(Configuration()))
+    origin = cluster.origin | {"epoch": source.epoch + 1}
+    return Cluster(bucket, store=copy.store, origin=origin, begun_ms=bucket.now_ms + clock_ahead_ms)

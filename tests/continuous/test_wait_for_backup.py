@@ -5,14 +5,16 @@ import json
 import signal
 
 import pytest
+from click.testing import CliRunner
 
 from raftkv.client import Client
 from raftkv.errors import BackupError, ReplyError
+from raftkv_cli.main import main
 from tests.backup.restored_nodes import run
 from tests.continuous.nodes import logging_node, verified
 from tests.e2e.cluster import Cluster
 from tests.objects.conftest import node_at
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 
@@ -39,6 +41,22 @@ def test_a_write_can_be_restored_after_each_kind_of_wait(tmp_path):
             index = write(node.client)
             wait()
             assert verified(tmp_path / "backups") >= index
+
+
+@pytest.mark.long
+def test_waits_and_health_fail_until_the_rival_log_is_pruned(tmp_path):
+    backups = tmp_path / "backups"
+    with logging_node(tmp_path / "rival", backups) as node:
+        node.client.wait_for_backup(timeout=DEADLINE_SECONDS)
+    [rival] = backups.glob("*-log-*")
+    with logging_node(tmp_path / "data", backups) as node:
+        index = write(node.client)
+        wait_until("health to fail", lambda: CliRunner().invoke(main, ["health", "--server", node.url]).exit_code == 1)
+        assert rival.name in run("wait", "--server", node.url, "--timeout", 0.5, exit_code=1)
+        run("prune", backups, "--log", rival.name, "--yes")
+        run("wait", "--server", node.url)
+        assert CliRunner().invoke(main, ["health", "--server", node.url]).exit_code == 0
+    assert verified(backups) >= index
 
 
 @pytest.mark.long

@@ -41,7 +41,7 @@ def test_a_drill_in_the_environment_of_production_leaves_its_backup_alone(tmp_pa
 
 def test_both_steps_in_the_error_about_a_fork_lead_out(tmp_path, backups):
     logs = fork(backups, tmp_path / "data")
-    with pytest.raises(BackupError, match=r"raftkv backup rollback.*a new backup_to") as refusal:
+    with pytest.raises(BackupError, match=r"a new backup_to.*raftkv backup rollback") as refusal:
         program(backups).start()
     assert set(re.findall(r"(?m)^  --log (\S+)", str(refusal.value))) == set(logs.values())
     assert "A restore would fail" in run("list", backups)
@@ -85,31 +85,6 @@ def test_root_adds_no_backup_that_the_program_could_not_read(backups):
     for path in backups.iterdir():
         os.chown(path, 12345, -1)
     assert "sudo -u '#12345'" in run("rollback", backups, "--yes", exit_code=1)
-
-
-def test_only_a_restore_that_would_fork_the_backup_asks_for_a_new_location(tmp_path, backups):
-    with logging_node(tmp_path / "data", backups) as node:
-        scheduled = wait_until("a full backup", lambda: next(backups.glob("*/manifest.json"), None)).parent
-        wait_for_backup(node)
-        run("create", tmp_path / "manual", "--server", address(node))
-
-    def asks(source, directory, *options):
-        place = "--data-dir", tmp_path / directory, "--name", "n1", "--peer", free_address()
-        return "new backup_to" in run("restore", source, *place, *options)
-
-    assert asks(tmp_path / "manual", "a")
-    assert not asks(tmp_path / "manual", "b", "--new-cluster")
-    assert not asks(backups, "c")
-    assert not asks(scheduled, "d")
-
-
-def test_the_restore_of_a_continuous_backup_warns_of_a_location_that_has_changed_since(tmp_path, backups):
-    """The command cannot know the nodes' settings."""
-    with logging_node(tmp_path / "data", backups) as node:
-        wait_for_backup(node)
-    place = "--name", "n1", "--peer", free_address(), "--data-dir"
-    assert "backup_to has changed" in run("restore", backups, *place, tmp_path / "a")
-    assert "backup_to has changed" not in run("restore", backups, *place, tmp_path / "b", "--new-cluster")
 
 
 def _position_of_backup(backups):

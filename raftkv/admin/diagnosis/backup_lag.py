@@ -17,6 +17,7 @@ from raftkv.errors import RaftkvError
 
 MARGIN_MS: Final = 10_000
 """A backup is behind once it lags by this much more than two intervals. The live page and the alert use it too."""
+_LOOK_MS: Final = 1_000
 
 
 def is_behind(log: BackupLogReport) -> bool:
@@ -55,6 +56,19 @@ def backup_summary(admin: Admin, status: ClusterStatus) -> str:
     if source != status.leader:
         summary += f", as far as {source} knows"
     return f"{summary}; {problem_of(log)}" if log.problem else summary
+
+
+def backup_fault(admin: Admin, status: ClusterStatus, timeout_s: float) -> str:
+    """Return why the backup of a group will stay useless until the operator acts; otherwise an empty string."""
+    if status.report is None or status.report.backup_log is None or status.leader != status.report.name:
+        return ""
+    leader, log = admin.at_leader(status), status.report.backup_log
+    with suppress(RaftkvError):  # the wait only has the leader look for a fork
+        leader.ask("RAFTKV.WAITBACKUP", str(_LOOK_MS), timeout_s=timeout_s)
+    with suppress(RaftkvError):
+        if (report := leader.status(timeout_s=timeout_s).report) is not None:
+            log = report.backup_log or log
+    return f"the backup has forked: {problem_of(log)}" if log.forked else ""
 
 
 def problem_of(log: BackupLogReport) -> str:

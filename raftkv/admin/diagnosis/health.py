@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.diagnosis.backup_lag import backup_fault
 from raftkv.admin.diagnosis.checks import trouble_of, unconfirmed_restore
 from raftkv.admin.diagnosis.groups import cluster_errors, settled, survey_groups
 from raftkv.admin.diagnosis.survey import Survey, full_nodes, survey_quorum
@@ -13,7 +14,7 @@ from raftkv.errors import RaftkvError
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The result of `raftkv health`. `healthy` means that the cluster has a quorum, whatever its other `problems`."""
+    """The result of `raftkv health`. `healthy` means that the cluster has a quorum and no forked backup."""
 
     healthy: bool
     summary: str
@@ -32,12 +33,12 @@ class ShardedHealth(Health, frozen=True):
 def health_of(admin: Admin, timeout_s: float) -> Health:
     """Return the health of the cluster. `timeout_s` limits each request."""
     try:
-        survey = survey_quorum(admin, timeout_s)
+        survey = _survey(admin, timeout_s)
     except RaftkvError as error:
         return Health(False, f"unhealthy: {error}")
     if survey.split or not (groups := find_groups(admin, survey.status, timeout_s=timeout_s)):
         return _group_health(survey)
-    found = {name: _group_health(one) for name, one in survey_groups(groups, admin, timeout_s, survey_quorum).items()}
+    found = {name: _group_health(one) for name, one in survey_groups(groups, admin, timeout_s, _survey).items()}
     problems = [
         f"group {name}: {one.summary.removeprefix('unhealthy: ')}" for name, one in found.items() if not one.healthy
     ]
@@ -52,6 +53,13 @@ def health_of(admin: Admin, timeout_s: float) -> Health:
     if errors:
         summary += ", but they do not fit together"
     return ShardedHealth(is_healthy, summary, problems=problems + errors, groups=found)
+
+
+def _survey(admin: Admin, timeout_s: float) -> Survey:
+    survey = survey_quorum(admin, timeout_s)
+    if survey.no_quorum:
+        return survey
+    return msgspec.structs.replace(survey, backup_fault=backup_fault(admin, survey.status, timeout_s))
 
 
 def _group_health(survey: Survey | str) -> Health:
@@ -72,7 +80,7 @@ def _group_health(survey: Survey | str) -> Health:
     if survey.no_quorum:
         summary = f"unhealthy: no quorum: {survey.no_quorum}"
     of_group = status.shards.refusal.replace(f"group {status.shards.group}", "it") if status.shards else ""
-    if refusal := survey.split or rival or of_group:
+    if refusal := survey.split or rival or of_group or survey.backup_fault:
         summary = f"unhealthy: {refusal}"
     return Health(
         not (survey.no_quorum or refusal), summary, status.leader, status.voters, status.counting_voters, problems

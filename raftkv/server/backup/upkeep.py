@@ -1,7 +1,7 @@
 """Checks that a full backup leads to the uploaded pieces, looks for forks, and deletes old pieces.
 
 These steps list the destination, which can take long. They run in the thread of the backup schedule, and delay no upload.
-Only that thread changes the fields here; what it shares with the uploader is in `BackupPosition`.
+It shares `BackupPosition` with the uploader, which also looks for a fork before it confirms a wait.
 
 It also decides whether the node may upload at all: not from an outdated directory, nor without a needed passphrase.
 """
@@ -37,6 +37,8 @@ FORK_CHECKS_S: Final = (0, 10, 40, 160)
 """When a node with `restore_if_empty` looks for a fork after its start. A deploy may stop its predecessor that late."""
 PIECES_PER_BACKUP = 5_000
 """With `take_over`, each write can be a piece. A full backup after this many keeps the next start short."""
+FORK_CHECK_EVERY_S = 10.0
+"""How often waiting clients have the leader look for a fork."""
 _UNLISTED: Final = (
     "the store accepts the uploads but does not list them, so a restore would find nothing. "
     "Some stores cannot list a path with '//'; write a single '/' in backup_to"
@@ -87,7 +89,7 @@ class LogUpkeep:
         self._backup_requested = threading.Event()
         self._needs_backup = False
         self._audited = Mark()
-        self._next_audit_s = self._retry_s = 0.0
+        self._next_audit_s = self._next_fork_check_s = self._retry_s = 0.0
         delays_s = FORK_CHECKS_S if settings.restore_if_empty else ()
         self._fork_checks_s = [time.monotonic() + delay_s for delay_s in delays_s if delay_s or not settings.take_over]
 
@@ -121,6 +123,10 @@ class LogUpkeep:
             return _UNLISTED
         gap = self.position.gap
         return f"a full backup is needed: {gap}" if gap else self.fork or self._failure
+
+    @property
+    def _begun_ms(self) -> int:
+        return self._replica.raft.configuration.begun_ms
 
     def request_backup(self) -> None:
         """Have a full backup made at once."""
@@ -176,7 +182,7 @@ class LogUpkeep:
         position, tip = self.position, self.position.mark.tip
         header = self.header = Header(self._loop.on_loop(self._describe), self._ancestors)
         has_name = bool(header.source.founding or header.ancestors)  # the founding id will be part of it
-        is_new = worker.call(Open(header, must_exist=self.settings.restore_if_empty, writes_header=has_name))
+        is_new = worker.call(Open(header, self.settings.restore_if_empty, has_name, self._begun_ms))
         if (vanished := position.vanished) is not None and worker.call(Has({vanished})):
             position.destination_returned()
         elif is_new and tip is not None and self._schedule.may_be_mount:
@@ -203,6 +209,21 @@ class LogUpkeep:
         if position.audited(mark, found.gap, found.base):
             self._events.warning("backup_log_gap", reason=found.gap)
         return found.pieces
+
+    def check_fork(self, worker: Worker) -> None:
+        """Bring `fork` up to date for a waiting client, unless a recent look has found none. It blocks."""
+        if self.fork or time.monotonic() >= self._next_fork_check_s:
+            self._look_for_fork(worker)
+            self._next_fork_check_s = time.monotonic() + FORK_CHECK_EVERY_S
+
+    def _look_for_fork(self, worker: Worker) -> None:
+        fork = worker.call(FindFork())
+        earlier, self.fork = self.fork, fork
+        if fork and not earlier:
+            self._events.error("backup_log_ambiguous", reason=fork)
+            self._next_audit_s = 0.0  # the audits notice when it ends
+        elif earlier and not fork:
+            self.on_change()
 
     # For the schedule.
 
@@ -252,7 +273,7 @@ class LogUpkeep:
             if self.audit(self._worker) >= PIECES_PER_BACKUP and self.settings.take_over:
                 self.request_backup()  # a shared node may move before any of its processes has uploaded that many
             self.on_change()
-            self._look_for_fork()
+            self._look_for_fork(self._worker)
             self._failure = ""
         except BackupError as error:  # it must not prevent a scheduled backup
             self._failure = str(error)
@@ -265,12 +286,6 @@ class LogUpkeep:
         self._retry_s = min(2 * self._retry_s or 1.0, RETRY_MS / 1000) if self._is_unsettled() else 0.0
         self._next_audit_s = time.monotonic() + (self._retry_s or AUDIT_EVERY_S)
 
-    def _look_for_fork(self) -> None:
-        fork = self._worker.call(FindFork())
-        if fork and not self.fork:
-            self._events.error("backup_log_ambiguous", reason=fork)
-        self.fork = fork
-
     def backup_begun(self, source: Source) -> Callable[[], None]:
         mark = self.position.backup_begun(name_of(source))
 
@@ -282,7 +297,7 @@ class LogUpkeep:
 
     def prune(self) -> list[str]:
         tuning = self.settings.tuning
-        keep = tuning.backup_keep if self.settings.restore_if_empty else None
+        keep = tuning.backup_keep if self.settings.restore_if_empty or self._begun_ms else None
         try:
             self.open(self._worker)
             return self._worker.call(Prune(keep, tuning.backup_every_ms))

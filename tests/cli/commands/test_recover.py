@@ -56,19 +56,3 @@ def test_recover_refuses_to_write_as_another_user(tmp_path: Path, monkeypatch: p
     assert "sudo -u" in result.output
     assert contents(tmp_path) == before
     assert not (tmp_path / "state").exists()
-
-
-@pytest.mark.usefixtures("own_logging")
-def test_recover_advises_the_backup_before_and_a_new_location_afterwards(tmp_path: Path) -> None:
-    written(tmp_path, 5).close()
-    recover = ["recover", "--data-dir", str(tmp_path)]
-    shown = CliRunner().invoke(main, [*recover, "--show"]).stdout
-    assert ("raftkv backup list" in shown, "of every remaining node" in shown, "new backup_to" in shown) == (
-        True,
-        True,
-        False,
-    )
-    name = json.loads(CliRunner().invoke(main, [*recover, "--json"]).stdout)["cluster"]
-    assert "new backup_to" in CliRunner().invoke(main, [*recover, "--cluster-name", name]).stdout
-    done = CliRunner().invoke(main, [*recover, "--cluster-name", name, "--json"])
-    assert (json.loads(done.stdout)["epoch"], "new backup_to" in done.stderr) == (2, True)
