@@ -3,13 +3,17 @@
 Events go to structlog if the program has configured that, and otherwise to the standard library's logger ``raftkv``,
 or to one below it.
 structlog takes longer to import than a client, so it is imported for the first event that the logger does not drop.
+
+Logging never raises. If structlog fails, as on a full disk or in one of the program's processors, a warning or an error
+goes to the standard library's logger as plain text.
 """
 
 from __future__ import annotations
 
 import logging
 import sys
-from functools import cache
+from contextlib import suppress
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from raftkv.text.terminal import printable
@@ -28,7 +32,14 @@ def escape_controls(logger: object, level: str, event: EventDict) -> EventDict:
     return {key: printable(value) if isinstance(value, str) else value for key, value in event.items()}
 
 
-_LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING}
+_LEVELS: Final = {
+    "debug": logging.DEBUG,
+    "info": logging.INFO,
+    "warning": logging.WARNING,
+    "error": logging.ERROR,
+    "exception": logging.ERROR,
+    "critical": logging.CRITICAL,
+}
 
 
 @cache
@@ -53,10 +64,6 @@ def _configured_logger(name: str) -> Any:
     return structlog.get_logger(name) if is_configured is not None and is_configured() else None
 
 
-def _drop(*event: object, **fields: object) -> None:
-    """Take an event that is below the logger's level."""
-
-
 class _Logger:
     """Chooses the destination at each use, because a program may configure logging after it imports raftkv."""
 
@@ -65,18 +72,27 @@ class _Logger:
         self._context = context
 
     def bind(self, **more: object) -> Any:
-        """Return a logger that adds `more` to each event. Once structlog is configured, that is its own, faster one."""
-        context = self._context | more
-        configured = _configured_logger(self._standard.name)
-        return _Logger(self._standard, context) if configured is None else configured.bind(**context)
+        """Return a logger that adds `more` to each event."""
+        return _Logger(self._standard, self._context | more)
 
-    def __getattr__(self, name: str) -> Any:
-        logger = _configured_logger(self._standard.name)
-        if logger is None:
-            if name in _LEVELS and not self._standard.isEnabledFor(_LEVELS[name]):
-                return _drop
-            logger = _formatting_logger(self._standard)
-        return getattr(logger.bind(**self._context), name)
+    def __getattr__(self, method: str) -> Any:
+        if method not in _LEVELS:
+            raise AttributeError(method)
+        return partial(self._log, method)
+
+    def _log(self, method: str, event: str, /, **fields: object) -> None:
+        standard, level = self._standard, _LEVELS[method]
+        try:
+            logger = _configured_logger(standard.name)
+            if logger is None:
+                if not standard.isEnabledFor(level):
+                    return
+                logger = _formatting_logger(standard)
+            getattr(logger.bind(**self._context), method)(event, **fields)
+        except Exception:
+            if level >= logging.WARNING:
+                with suppress(Exception):
+                    standard.log(level, "event=%s %r", event, self._context | fields)
 
 
 def event_logger(name: str = "raftkv") -> EventLogger:

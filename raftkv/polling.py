@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
+from raftkv.side_work import SideWork
+
 _Result = TypeVar("_Result")
 
 
@@ -23,12 +25,12 @@ def poll(probe: Callable[[], _Result | None], timeout_s: float, interval_s: floa
 
 @contextmanager
 def polling_thread(probe: Callable[[], None], interval_s: float, name: str) -> Iterator[None]:
-    """Call `probe` repeatedly in a thread during the block. Its end waits at most one interval for a hung call."""
-    stop = threading.Event()
+    """Repeat `probe` as `SideWork` in a thread during the block. Its end waits at most one interval for a hung call."""
+    stop, work = threading.Event(), SideWork(name, probe)
 
     def run() -> None:
         while not stop.wait(interval_s):
-            probe()
+            work()
 
     thread = threading.Thread(target=run, name=name, daemon=True)
     thread.start()

@@ -1,7 +1,8 @@
 """Timers, worker threads and failure handling for a node on an asyncio event loop.
 
 Any exception that is not a reply to a request stops the node: a node that cannot trust its disk or its own state does
-more harm than a missing one. After that, and after `halt`, no callback runs.
+more harm than a missing one. After that, and after `halt`, no callback runs. Work that a node can do without goes
+through `repeat`, and never stops it.
 
 The garbage collector runs finalizers on any thread, so other libraries can put callbacks and tasks on the node's loop.
 Their errors say nothing about the node, and are only logged.
@@ -20,6 +21,7 @@ from typing import Any, Final
 from raftkv.errors import RaftkvError
 from raftkv.events import EventLogger, event_logger
 from raftkv.server.thread_pool import ThreadPool
+from raftkv.side_work import SideWork
 
 WORKER_THREADS: Final = 4
 READ_THREADS: Final = 2
@@ -101,6 +103,16 @@ class EventLoopRuntime:
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
         """Run `callback` in `delay_ms`."""
         self._loop.call_later(delay_ms / 1000, self.run, callback)
+
+    def repeat(self, interval_ms: int, name: str, callback: Callable[[], None]) -> None:
+        """Run `callback` as `SideWork` every `interval_ms`."""
+        work = SideWork(name, callback)
+
+        def run() -> None:
+            self.after(interval_ms, run)
+            work()
+
+        self.after(interval_ms, run)
 
     def background(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
         """Run `work` on a worker thread, then call `done` on the loop with its result or exception."""

@@ -19,7 +19,6 @@ from raftkv.raft import Role
 if TYPE_CHECKING:
     from raftkv.node.peer_events import PeerEvents
     from raftkv.replica.replica import Replica
-    from raftkv.server.runtime import EventLoopRuntime
 
 PROBE_MS: Final = 500
 WINDOW_PROBES: Final = 10
@@ -45,8 +44,8 @@ def waits_for_gil() -> bool:
 class StarvationMonitor:
     """Probes the GIL on the node's event loop."""
 
-    def __init__(self, runtime: EventLoopRuntime, replica: Replica, peers: PeerEvents) -> None:
-        self._runtime, self._replica, self._peers = runtime, replica, peers
+    def __init__(self, replica: Replica, peers: PeerEvents) -> None:
+        self._replica, self._peers = replica, peers
         self._waits: deque[bool] = deque(maxlen=WINDOW_PROBES)
         self._warned = False
         self._forwarded = 0
@@ -54,8 +53,7 @@ class StarvationMonitor:
         self._next_pause_probes = _FIRST_PAUSE_PROBES
 
     def probe(self) -> None:
-        """Probe now, and from now on."""
-        self._runtime.after(PROBE_MS, self.probe)
+        """Probe once. Call it every `PROBE_MS`."""
         self._waits.append(waits_for_gil())
         self._paused_probes -= 1
         delays_others, self._forwarded = self._peers.forwarded != self._forwarded, self._peers.forwarded

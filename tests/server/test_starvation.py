@@ -25,7 +25,7 @@ def test_only_lasting_starvation_has_effects(monkeypatch, waits, role, requests,
     monkeypatch.setattr(starvation, "waits_for_gil", iter(waits).__next__)
     replica, peers = Mock(raft=Mock(role=role)), SimpleNamespace(forwarded=0)
     replica.transfer_leadership.side_effect = [InvalidRequest("no other voter"), "n2", "n2", "n2"]
-    monitor = starvation.StarvationMonitor(Mock(), replica, peers)
+    monitor = starvation.StarvationMonitor(replica, peers)
     for _ in waits:
         peers.forwarded += requests
         monitor.probe()

@@ -34,15 +34,10 @@ class NodePages:
         self._tls = settings.tls
         self._is_on_loopback = settings.admin is None or settings.admin.is_loopback
         self._io = io
-        self._runtime = runtime
         self._started_s = time.time()
         self._inventory = Inventory(io.node.replica, io.state, runtime, io.data_dir)
         self._history = history.History(io.node.router.statistics, io.wal_writer.fsyncs, monotonic_ms())
-        runtime.after(history.INTERVAL_MS, self._sample)
-
-    def _sample(self) -> None:
-        self._history.sample(monotonic_ms())
-        self._runtime.after(history.INTERVAL_MS, self._sample)
+        runtime.repeat(history.INTERVAL_MS, "live page", lambda: self._history.sample(monotonic_ms()))
 
     def may_see_names(self, login: Login | None) -> bool:
         """Return whether a request with `login` may see the names of locks and queues.
