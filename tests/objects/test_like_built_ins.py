@@ -6,6 +6,7 @@ import queue
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date
 from functools import partial
+from itertools import product, starmap
 from random import Random
 
 import pytest
@@ -43,6 +44,8 @@ def list_call(random):
         ("pop",),
         ("pop", index),
         ("__delitem__", index),
+        ("__getitem__", index),
+        ("__setitem__", index, value),
         ("__delitem__", slice(*ends, random.choice([None, None, -1, 2, -3, 0, 2**70]))),
         ("index", value, *random.sample(INDEXES, random.randrange(3))),
         ("count", value),
@@ -73,7 +76,7 @@ def caller(request, node):
         def call(kind, method, *arguments, **named):
             if request.param == "blocking":
                 return getattr(getattr(raftkv, kind)(node, request.node.name), method)(*arguments, **named)
-            method = method.replace("__delitem__", "delete")
+            method = {"__delitem__": "delete", "__getitem__": "get", "__setitem__": "set"}.get(method, method)
             return runner.run(getattr(getattr(aio, kind)(node, request.node.name), method)(*arguments, **named))
 
         yield lambda kind: partial(call, kind)
@@ -85,6 +88,18 @@ def test_random_calls_of_a_list(caller):
         method, *arguments = step = list_call(random)
         assert repr(outcome(call, *step)) == repr(outcome(getattr(plain, method), *arguments)), step
         assert repr(call("copy")) == repr(plain), step
+
+
+def test_a_slice_takes_any_integers_as_its_bounds(node):
+    items, plain = ReplicatedList(node, "sliced"), [1, 2, 3]
+    items.extend(plain)
+    items.keep_last(10**20)
+    bounds = [None, 0, 1, -1, 10**20, -(10**20), 1.0]
+    for part in starmap(slice, product(bounds, repeat=3)):
+        if part.step != 0:
+            assert outcome(items.__getitem__, part) == outcome(plain.__getitem__, part), part
+    assert outcome(items.__getitem__, 10**20) is outcome(items.__setitem__, -(10**20), 0) is IndexError
+    assert node.client.transact(lambda t: items.using(t)[-(10**20) : 10**20]) == plain
 
 
 def test_random_calls_of_a_set(caller):

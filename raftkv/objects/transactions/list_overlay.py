@@ -57,7 +57,6 @@ class ListOverlay(Overlay):
                 self._defer(name, words)
                 return 0
             case b"LTRIM":
-                parse_int64(words[0])
                 self._defer(name, words)
                 return b"OK"
             case b"BLPOP":
