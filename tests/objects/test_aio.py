@@ -259,3 +259,24 @@ def test_objects_for_tasks_need_what_is_awaited(node: Node) -> None:
     wrong: Any = node.client
     with pytest.raises(raftkv.InvalidSettings, match="connect_async"):
         aio.ReplicatedSet(wrong, "x")
+
+
+def test_a_long_loop_lets_other_tasks_run(node: Node) -> None:
+    async def main() -> None:
+        items, members = aio.ReplicatedDict(node, "long dict"), aio.ReplicatedSet[int](node, "long set")
+        values, numbers = aio.ReplicatedList(node, "long list"), range(1_100)
+        await items.update(dict.fromkeys(numbers, 0))
+        await members.update(numbers)
+        await values.extend(numbers)
+        await node.async_client.mset({f"long:{number}": 0 for number in numbers})
+        keys = node.async_client.reading("local").scan_iter("long:*", count=500)
+        async with items.watch(initial=True) as watch:
+            for source in items.scan(), items, members, values, keys, watch:
+                iterator = aiter(source)
+                await anext(iterator)
+                other = asyncio.create_task(asyncio.sleep(0))
+                for _ in numbers[1:]:
+                    await anext(iterator)
+                assert other.done(), source
+
+    asyncio.run(main())
