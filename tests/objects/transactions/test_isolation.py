@@ -13,6 +13,7 @@ import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, WatchFailed, aio
 from raftkv.client.operation import run_blocking
 from raftkv.objects.transactions import commit
+from raftkv.objects.transactions.binding import Binding
 from raftkv.objects.transactions.snapshot import Snapshot
 from raftkv.testing import Cluster
 from tests.objects.conftest import node_at
@@ -119,6 +120,44 @@ def test_an_expiry_between_reads_is_noticed_although_the_revision_stays():
     run_blocking(snapshot.read([(b"HGET", b"one", b"expires first")], send))
     with pytest.raises(WatchFailed):
         run_blocking(snapshot.read([(b"HGET", b"other", b"expires later")], send))
+
+
+@pytest.mark.parametrize("read", [call("__contains__", "a"), call("copy")])
+def test_each_further_object_costs_the_same_number_of_reads(client, monkeypatch, read):
+    sent, send = [], Binding._send
+    monkeypatch.setattr(Binding, "_send", lambda *args: sent.append(len(args[2])) or send(*args))
+    client.transact(lambda t: [read(ReplicatedSet(client, f"set {number}").using(t)) for number in range(60)])
+    assert sent[20:] == [3] * 40
+
+
+@pytest.mark.parametrize("changed", [0, 19, 25])
+def test_a_large_snapshot_notices_a_change_of_any_of_its_objects(client, changed):
+    dicts = [ReplicatedDict(client, f"dict {number}") for number in range(27)]
+    with client.transaction() as t:
+        for items in dicts[:-1]:
+            items.using(t).get("a")
+        elsewhere(dicts[changed].set, "other", 1)
+        assert dicts[-1].using(t).get("a") is None
+    with pytest.raises(WatchFailed), client.transaction() as t:  # noqa: PT012
+        for items in dicts[:-1]:
+            items.using(t).get("a")
+        elsewhere(dicts[changed].set, "a", 1)
+        dicts[-1].using(t).get("a")
+
+
+@pytest.mark.parametrize(("length", "revision"), [(0, 7), (1, 8)])
+def test_a_large_snapshot_reads_again_if_a_new_object_changes_during_its_read(length, revision):
+    long = b"x" * 10_000
+    answers = [[long], [[5], 1, long, 1, [5]], [[7], 1, b"old", length, 1, [5, revision]]]
+    answers.append([[5, 9], 1, 1, long, b"new", 1, 1, [5, 9]])
+
+    async def send(_):
+        return answers.pop(0)
+
+    snapshot, first = Snapshot([]), (b"HGET", b"first", b"a")
+    run_blocking(snapshot.read([first], send))
+    run_blocking(snapshot._refresh([], send))
+    assert run_blocking(snapshot.read([(b"HGET", b"second", b"a")], send)) == [b"new"]
 
 
 def test_a_conflict_inside_a_task_group_reruns_the_function(node, client):
