@@ -6,8 +6,9 @@ import asyncio
 from typing import Annotated, Any, Literal, Optional, assert_type
 
 import msgspec
+import pytest
 
-from raftkv import Node, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
+from raftkv import InvalidRequest, Node, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
 
 
 def test_a_queue_takes_the_spellings_of_the_standard_library(node: Node) -> None:
@@ -40,11 +41,21 @@ def test_a_set_may_have_a_member_type(node: Node) -> None:
     assert assert_type(ReplicatedSet[str](node, "names").pop(), str) == "a"
 
 
-def test_the_function_of_modify_need_not_have_the_value_type(node: Node) -> None:
-    mixed: ReplicatedDict[int | str] = ReplicatedDict(node, "mixed")
-    assert assert_type(mixed.modify("n", lambda n: n + 1, default=0), int | str) == 1
-    tags = ReplicatedDict(node, "tags", frozenset[str])
-    assert tags.modify("a", lambda old: {*old, "new"}, default=frozenset()) == {"new"}
+def test_the_function_of_modify_takes_and_returns_the_value_type(node: Node) -> None:
+    """mypy reports an ignore that is not needed."""
+
+    def count(number: int | None) -> int:
+        return (number or 0) + 1
+
+    numbers, tags = ReplicatedDict(node, "visits", int), ReplicatedDict(node, "tags", list[str])
+    assert assert_type(numbers.modify("n", count), int) == 1
+    assert numbers.modify("n", lambda n: assert_type(n, int) + 1, default=0) == 2
+    assert tags.modify("a", lambda old: [*old, "new"], default=[]) == ["new"]
+    assert ReplicatedDict(node, "untyped").modify("a", lambda text: text.upper(), "a") == "A"
+    with pytest.raises(InvalidRequest):
+        numbers.modify("n", lambda n: f"{n}")  # type: ignore[arg-type, return-value]
+    with pytest.raises(AttributeError):
+        numbers.modify("n", lambda n: n.upper())  # type: ignore[attr-defined]
 
 
 def test_the_same_holds_for_asyncio(node: Node) -> None:
