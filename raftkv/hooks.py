@@ -20,6 +20,9 @@ class Hooks:
     def schedule_defined(self, schedule: Any) -> None:
         """Handle a new schedule of a task."""
 
+    def due_time_given(self, at_ms: int) -> None:
+        """Handle the option ``at`` of a task, in Unix milliseconds."""
+
     def redirected(self, source: Any) -> Any:
         """Return the `Portable` to pickle in place of a URL, a `Portable` or a client, or None if it is not redirected."""
         return None

@@ -290,7 +290,7 @@ RAFTKV.IMPORT {_TRANSACTION}
 RAFTKV.COMPACT revision change after
 RAFTKV.EXPECT key fingerprint command [arg ...]
 RAFTKV.HCAS key field value [IFEQ old | IFSHA256 digest] [KEEPTTL | PX milliseconds]
-RAFTKV.HTRACK key
+RAFTKV.HTRACK key [PX milliseconds]
 RAFTKV.HWATCH key cursor <timeout_ms | NAMES>
 RAFTKV.LEASE.GRANT ttl_ms
 RAFTKV.LEASE.RENEW id [id ...]

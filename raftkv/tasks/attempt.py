@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from raftkv.tasks.handle import text
 
+CHECK: Final = b"RAFTKV.TASK.CHECK"
 COMPLETE: Final = b"RAFTKV.TASK.COMPLETE"
 FAIL: Final = b"RAFTKV.TASK.FAIL"
 POSTPONE: Final = b"RAFTKV.TASK.POSTPONE"

@@ -11,7 +11,7 @@ from raftkv.client.base import BaseClient
 from raftkv.client.portable import Portable
 from raftkv.embedded.node import Node
 from raftkv.tasks.cron import Schedule
-from raftkv.testing import redirection, worker
+from raftkv.testing import clock, redirection, worker
 
 
 class HooksForTests(hooks.Hooks):
@@ -25,6 +25,10 @@ class HooksForTests(hooks.Hooks):
 
     def schedule_defined(self, schedule: Schedule) -> None:
         worker.defined_s[schedule] = time.monotonic()
+
+    def due_time_given(self, at_ms: int) -> None:
+        for each in tuple(clock.running):
+            each.check_due_time(at_ms)
 
     def redirected(self, source: str | Portable | Client[Any]) -> Portable | None:
         return redirection.portable_for(source)

@@ -45,6 +45,10 @@ class TimeLimit:
             self._is_debugged or self.has_debugged or "pydevd" in sys.modules
         )
 
+    def expire(self) -> None:
+        """End the limit now. Any thread may call this."""
+        self._end_s = time.monotonic()
+
     @contextmanager
     def enforced(self) -> Iterator[None]:
         """Let the signal interrupt the block, and the asyncio tasks that it starts."""
@@ -57,9 +61,16 @@ class TimeLimit:
 
     def check(self) -> None:
         """Raise `Interrupted` if the code must end. Call it in that code's thread."""
-        self._is_debugged |= isinstance(getattr(sys.gettrace(), "__self__", None), bdb.Bdb)
+        self._is_debugged |= _has_debugger()
         if self.is_over:
             raise Interrupted
+
+
+def _has_debugger() -> bool:
+    """Return whether pdb traces this thread. From Python 3.14 on, it may use `sys.monitoring` instead."""
+    if sys.version_info >= (3, 14) and sys.monitoring.get_tool(sys.monitoring.DEBUGGER_ID) is not None:
+        return True
+    return isinstance(getattr(sys.gettrace(), "__self__", None), bdb.Bdb)
 
 
 _current: Final[ContextVar[TimeLimit | None]] = ContextVar("raftkv.testing.limit", default=None)

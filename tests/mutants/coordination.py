@@ -241,6 +241,13 @@ def a_dict_watch_skips_trimmed_changes(patch):
     patch.setattr(hash_feeds, "read", without_error)
 
 
+@plant("watch-no-gap", by=Checks((test_hash_feeds.test_a_feed_lasts_as_long_as_its_last_request_asked,)))
+def a_feed_ignores_its_lifetime(patch):
+    """A feed ends after an hour, although its client has asked for longer."""
+    track = hash_feeds.track
+    patch.setattr(hash_feeds, "track", lambda changes, key, _: track(changes, key, hash_feeds.LIFETIME_MS))
+
+
 @plant(
     "watch-no-gap",
     by=Checks((partial(test_hash_feeds.test_replacing_the_whole_hash_is_reported_as_a_gap, ["FLUSHALL"]),)),

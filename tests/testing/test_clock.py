@@ -9,6 +9,7 @@ import redis
 
 import raftkv
 from raftkv.testing import Cluster
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.usefixtures("own_logging")
 
@@ -52,6 +53,29 @@ def test_clients_and_jobs_follow_a_skip(cluster, tasks):
     start = datetime.now(UTC) - timedelta(hours=1)
     assert {((each - start).days, each.tzinfo) for each in times} == {(8, UTC)}
     assert (raftkv.Job().now - start).days == 0
+
+
+@pytest.mark.parametrize("database", [0, 3])
+def test_a_watch_reports_what_expired_in_any_skip(cluster, database):
+    with raftkv.connect(cluster.url, db=database) as client:
+        items = raftkv.ReplicatedDict(client, "items")
+        spans = [2400, 2400, 3600, timedelta(days=3000).total_seconds()]
+        items.set("item", 1, ttl=sum(spans) - 60)
+        with items.watch() as changes:
+            for span in spans:
+                cluster.advance(span)
+            change = changes.get(DEADLINE_SECONDS)
+    assert (change.key, change.deleted) == ("item", True)
+
+
+def test_a_time_from_the_programs_clock_that_was_skipped_is_reported(cluster, tasks, caplog):
+    remind = tasks.task(name="remind")(lambda: None)
+    remind.options(at=datetime.now(UTC) + timedelta(days=1)).enqueue()
+    cluster.advance(timedelta(days=1))
+    remind.options(at=cluster.now() + timedelta(minutes=1)).enqueue()
+    assert "task_time_skipped" not in caplog.text
+    remind.options(at=datetime.now(UTC) + timedelta(days=1)).enqueue()
+    assert "task_time_skipped" in caplog.text
 
 
 @pytest.mark.long

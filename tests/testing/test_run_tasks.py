@@ -54,6 +54,23 @@ def test_a_crash_repeats_outside_effects_but_not_the_commit(cluster, tasks, run)
     assert (cluster.client.get("charged"), mails) == (b"1", ["thanks"] * 2)
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_cancelled_task_is_stopped_and_the_run_goes_on(cluster, tasks, run, never, monkeypatch, is_async):
+    monkeypatch.setattr("raftkv.testing.attempts._CHECK_SECONDS", 0.05)
+
+    def plain():
+        handle.cancel()
+        never.wait()
+
+    async def coroutine():
+        handle.cancel()
+        await asyncio.Event().wait()
+
+    handle = tasks.task(coroutine if is_async else plain).enqueue()
+    tasks.task(name="next")(lambda: None).enqueue()
+    assert outcomes(run(tasks, max_seconds=3600)) == ["cancelled", "done"]
+
+
 def test_a_failure_is_raised_until_a_retry_succeeds(cluster, tasks):
     @tasks.task(retries=3, backoff=60)
     def flaky(job: raftkv.Job) -> None:

@@ -3,7 +3,7 @@
 ::
 
     RAFTKV.HCAS key field value [IFEQ old | IFSHA256 digest] [KEEPTTL | PX ms]   ->  1, or [the current value]
-    RAFTKV.HTRACK key                                                            ->  cursor
+    RAFTKV.HTRACK key [PX ms]                                                    ->  cursor
     RAFTKV.HWATCH key cursor timeout_ms                                          ->  [cursor, [[field, value or nil], …]], or nil
     RAFTKV.HWATCH key cursor NAMES                                               ->  [cursor, [field, …], more]
 
@@ -35,6 +35,7 @@ FAMILY: Final = Family("hash")
 
 _MAX_RETURNED_BYTES: Final = 4 << 10
 """A failed RAFTKV.HCAS returns a longer value as an empty array, because the session stores every reply."""
+_MAX_LIFETIME_MS: Final = 1 << 40
 
 
 class CompareAndSetField(Write, frozen=True, array_like=True, gc=False, tag=440):
@@ -94,14 +95,35 @@ class TrackHash(Write, frozen=True, array_like=True, gc=False, tag=441):
     key: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        return hash_feeds.track(changes, self.key)
+        return hash_feeds.track(changes, self.key, hash_feeds.LIFETIME_MS)
+
+
+class TrackHashFor(Write, frozen=True, array_like=True, gc=False, tag=443):
+    """RAFTKV.HTRACK with PX."""
+
+    logged_as: ClassVar[str] = "RAFTKV.HTRACK"
+    since_version: ClassVar[int] = 9
+    grows = False
+
+    key: bytes
+    lifetime_ms: Annotated[int, Meta(ge=1, le=_MAX_LIFETIME_MS)]
+
+    def apply(self, changes: Changes) -> Reply:
+        return hash_feeds.track(changes, self.key, self.lifetime_ms)
+
+
+def _parse_track(args: Sequence[bytes]) -> Command:
+    lifetime = options(args[2:], valued=(b"PX",)).get(b"PX")
+    if lifetime is None:
+        return TrackHash(args[1])
+    return TrackHashFor(args[1], number(lifetime, "PX", 1, _MAX_LIFETIME_MS))
 
 
 FAMILY.declare(
     "raftkv.htrack",
-    2,
+    -2,
     "write fast",
-    lambda args: TrackHash(args[1]),
+    _parse_track,
     "Record the changes of a hash for an hour",
     key_flags="RW access",
 )

@@ -21,6 +21,7 @@ from raftkv.kv.coordination.rows import HASH_CHANGES, HASH_FEEDS, Table, counter
 from raftkv.kv.encoding import FEEDS_ROW, HASH, HASH_BYTES
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.store import Rows
 from raftkv.kv.types import packed
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 
@@ -28,7 +29,7 @@ TIMER: Final = b"f"
 COUNTER: Final = b"change"
 
 LIFETIME_MS: Final = 3_600_000
-"""A feed ends this long after a client last asked for it."""
+"""A feed ends this long after a client last asked for it, unless that client gave a lifetime."""
 MAX_CHANGES: Final = 10_000
 MAX_BYTES: Final = 16 << 20
 MAX_CHANGES_PER_ENTRY: Final = 5_000
@@ -81,8 +82,8 @@ def signal_for(key: bytes) -> bytes:
     return signal(b"hash", key)
 
 
-def track(changes: Changes, key: bytes) -> int:
-    """Start or prolong the feed of the hash `key`, and return the cursor of its present state."""
+def track(changes: Changes, key: bytes, lifetime_ms: int) -> int:
+    """Start or renew the feed of the hash `key` for `lifetime_ms`, and return the cursor of its present state."""
     name, collection = _name(changes, key), changes.collection(key, HASH)
     fields = 0 if collection is None else collection.count
     feed = _FEEDS.get(changes, name)
@@ -95,7 +96,7 @@ def track(changes: Changes, key: bytes) -> int:
         _count_feeds(changes, 1)
     else:
         timers.cancel(changes, timers.Clock.LOG, feed.ends_ms, TIMER, name)
-    feed.ends_ms = changes.clock_ms + LIFETIME_MS
+    feed.ends_ms = changes.clock_ms + lifetime_ms
     timers.schedule(changes, timers.Clock.LOG, feed.ends_ms, TIMER, name)
     _FEEDS.put(changes, name, feed)
     return feed.newest
@@ -187,6 +188,13 @@ def schedule_again(changes: Changes) -> None:
     """Set the timer of every feed, after all timers were dropped."""
     for name, row in changes.stored.scan(HASH_FEEDS, prefix_end(HASH_FEEDS)):
         timers.schedule(changes, timers.Clock.LOG, _FEEDS.decode(row).ends_ms, TIMER, name[len(HASH_FEEDS) :])
+
+
+def ending_before(stored: Rows, end_ms: int) -> list[tuple[int, bytes]]:
+    """The database and key of each feed that ends before `end_ms` on the log's clock."""
+    rows = stored.scan(HASH_FEEDS, prefix_end(HASH_FEEDS))
+    names = [name[len(HASH_FEEDS) :] for name, row in rows if _FEEDS.decode(row).ends_ms < end_ms]
+    return [(name[0], name[1:]) for name in names]
 
 
 def timer_fired(changes: Changes, due_ms: int, name: bytes) -> None:

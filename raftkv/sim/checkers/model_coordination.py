@@ -26,7 +26,7 @@ from typing import Final
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.compaction import CompactChanges
 from raftkv.kv.commands.expect import Expect
-from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash
+from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash, TrackHashFor
 from raftkv.kv.commands.hashes import GetField
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.leases import GrantLease, RenewLeases, RevokeLease
@@ -244,7 +244,9 @@ class CoordinationModel:
             case CompactChanges():
                 return _Expected("watches", self._compact(command))
             case TrackHash():
-                return _Expected("watches", self._track())
+                return _Expected("watches", self._track(_FEED_MS))
+            case TrackHashFor():
+                return _Expected("watches", self._track(command.lifetime_ms))
             case CompareAndSetField():
                 return _Expected("compare and set", self._compare_and_set(command))
             case Transaction() if Expect in map(type, command.members()):
@@ -300,11 +302,11 @@ class CoordinationModel:
             self._hits["compaction-bound"] += 1
         return [self.revision, len(self.field_changes), None]
 
-    def _track(self) -> int:
+    def _track(self, lifetime_ms: int) -> int:
         if self.feed_start is None:
             self.field_changes.append(None)
             self.feed_start = len(self.field_changes)
-        self._feed_left_ms = _FEED_MS
+        self._feed_left_ms = lifetime_ms
         return len(self.field_changes)
 
     def _compare_and_set(self, command: CompareAndSetField) -> Reply:

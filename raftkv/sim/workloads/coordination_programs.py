@@ -246,7 +246,8 @@ class Programs:
 
     def dict_watcher(self, spawn: Spawn) -> Program[None]:
         """Track the dict, and follow it from the cursor of the previous watcher."""
-        now = yield from self._session().write([b"RAFTKV.HTRACK", b"dict"])
+        lifetime = ("", "PX 2000", "PX 20000")[self.dict_cursor % 3]
+        now = yield from self._session().write(_words(f"RAFTKV.HTRACK dict {lifetime}"), _words("RAFTKV.HTRACK dict"))
         self.dict_cursor = self.dict_cursor or now
         while self.dict_cursor:
             yield from self._watch_dict_once(self.dict_cursor)

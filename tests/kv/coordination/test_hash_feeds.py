@@ -81,6 +81,18 @@ def test_a_feed_is_bounded_and_ends_when_nobody_asks_for_it(monkeypatch):
     assert [name for name, _ in driver.store.scan(b"m", b"p") if name.startswith((b"of", b"og", b"ot", b"mf"))] == []
 
 
+def test_a_feed_lasts_as_long_as_its_last_request_asked():
+    driver = Driver()
+    cursor = driver.run("RAFTKV.HTRACK h")
+    assert driver.run(f"RAFTKV.HTRACK h PX {3 * hash_feeds.LIFETIME_MS}") == cursor
+    for options in ("PX 0", "PX", "5", f"PX {2**62}"):
+        assert driver.run(f"RAFTKV.HTRACK h {options}").code == "ERR"
+    driver.pass_ms(3 * hash_feeds.LIFETIME_MS - 10)
+    assert changes_after(driver, cursor)[1] == []
+    driver.pass_ms(20)
+    assert changes_after(driver, cursor)[1] == "COMPACTED"
+
+
 def test_a_replica_that_is_behind_the_cursor_waits():
     """It must not report a gap for a feed that it has not applied yet."""
     ahead, behind = Driver(), Driver()
