@@ -1,0 +1,45 @@
+"""Mutants of the writes that a read replaces, because they would change nothing."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv import aio
+from raftkv.objects import current_reads
+from raftkv.server.local_reads import LocalReader, TransactionReader
+from tests.mutants.mutant import Checks
+from tests.mutants.registry import plant
+from tests.objects import test_no_op_writes
+
+
+@plant("no-op-write", by=Checks((test_no_op_writes.test_a_node_that_is_cut_off_does_not_answer,), "without a majority"))
+def any_node_skips_a_write_by_its_own_state(patch: pytest.MonkeyPatch) -> None:
+    """A member of several does not confirm that the write would change nothing."""
+    patch.setattr(TransactionReader, "is_current", lambda _: True)
+
+
+@plant("no-op-write", by=Checks((test_no_op_writes.test_a_write_happens_if_the_local_state_was_outdated,), "skipped"))
+def the_confirming_reply_is_ignored(patch: pytest.MonkeyPatch) -> None:
+    """The cluster is asked, but the local state decides."""
+    confirmed = current_reads._confirmed
+
+    async def ignored(owner, read, reply, is_current):
+        await confirmed(owner, read, reply, is_current)
+        return reply
+
+    patch.setattr(current_reads, "_confirmed", ignored)
+
+
+@plant("no-op-write", by=Checks((test_no_op_writes.test_a_removal_follows_a_cancelled_write,), "came back"))
+def a_skipped_removal_overtakes_a_cancelled_write(patch: pytest.MonkeyPatch) -> None:
+    """An asyncio dict finds a key missing while a cancelled write of it is in flight."""
+    patch.setattr(aio.ReplicatedDict, "_has_cancelled_writes", lambda _: False)
+
+
+@plant(
+    "no-op-write",
+    by=Checks((test_no_op_writes.test_a_state_that_may_never_be_acknowledged_replaces_no_write,), "skipped"),
+)
+def a_node_with_take_over_skips_a_write(patch: pytest.MonkeyPatch) -> None:
+    """The reply may then depend on a write that the next instance lacks."""
+    patch.setattr(LocalReader, "for_transaction", lambda reader: TransactionReader(reader, reader._replica().machine))
