@@ -1,4 +1,8 @@
-"""Polling for a condition in another process, or for changes to files."""
+"""Pauses, and polling for a condition in another process or for changes to files.
+
+An application's tests may mock `time.sleep` and `asyncio.sleep`. The mock would record raftkv's pauses, and turn its
+waits into busy loops. So the library pauses with `sleep` and `asyncio.tasks.sleep`, which such a mock leaves alone.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +17,20 @@ from raftkv.side_work import SideWork
 _Result = TypeVar("_Result")
 
 
+def sleep(seconds: float) -> None:
+    """Pause this thread, like `time.sleep`. Even a pause of 0 releases the GIL."""
+    lock = threading.Lock()
+    lock.acquire()
+    lock.acquire(timeout=max(seconds, 1e-6))
+
+
 def poll(probe: Callable[[], _Result | None], timeout_s: float, interval_s: float) -> _Result | None:
     """Call `probe` at least once, and return its first truthy result, or None after `timeout_s` seconds."""
     deadline_s = time.monotonic() + timeout_s
     while not (found := probe()):
         if time.monotonic() > deadline_s:
             return None
-        time.sleep(interval_s)
+        sleep(interval_s)
     return found
 
 

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 import s3fs
 from botocore.exceptions import ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError
 
+from raftkv import polling
 from raftkv.backup import transfers
 from raftkv.backup.store_errors import describe, s3_error_code, s3_failure, s3_status
 
@@ -78,7 +79,7 @@ class Bucket:
     def _pause(self, pause_s: float) -> bool:
         """Wait, and return whether the caller still wants the request."""
         while pause_s > 0 and not self._retries.is_stopping():
-            time.sleep(min(pause_s, _POLL_S))
+            polling.sleep(min(pause_s, _POLL_S))
             pause_s -= _POLL_S
         return not self._retries.is_stopping()
 

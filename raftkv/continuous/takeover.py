@@ -15,6 +15,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
+from raftkv import polling
 from raftkv.backup.archive import Progress
 from raftkv.backup.location import Location, existing
 from raftkv.backup.manifest import Source
@@ -112,7 +113,7 @@ class Takeover:
             with suppress(BackupError):
                 if find_successor(self._location, self._held, "", self._ancestors) is not None:
                     return
-            time.sleep(_SEARCH_EVERY_S)
+            polling.sleep(_SEARCH_EVERY_S)
 
     def _attempt(self, build: Callable[[], object]) -> bool:
         self._check_running()

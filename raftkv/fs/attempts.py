@@ -7,11 +7,11 @@ the gate: watched revisions decide every commit, so a holder that hangs or dies 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Final, TypeVar
 
+from raftkv import polling
 from raftkv.coordination import Lock
 from raftkv.errors import Busy, RaftkvError, ReplyError, Uncertain, WatchFailed
 from raftkv.fs.draft import Blocked, Draft
@@ -87,7 +87,7 @@ class _Turn:
     def escalate(self, *, at_once: bool, optional: bool) -> None:
         """Take the lock, and the next time or `at_once`, the gate. If `optional`, do without when they are denied."""
         if self._denied:
-            time.sleep(self._store.timeout_s / _MAX_ATTEMPTS)
+            polling.sleep(self._store.timeout_s / _MAX_ATTEMPTS)
             return
         try:
             had_lock = self.has_lock

@@ -19,6 +19,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import Struct
 
+from raftkv import polling
 from raftkv.errors import Busy, RaftkvError, ReplyError, Uncertain, WatchFailed
 from raftkv.fs.layout import EPOCH, JOURNAL, PREFIX, UNDO, VERSION, Extent, blob_key, marker_key
 from raftkv.fs.leases import expire
@@ -199,4 +200,4 @@ def wait_for_journal(store: Store) -> None:
                     raise
                 if stalled_s >= store.timeout_s:
                     raise Busy("an interrupted commit must be completed first, by a user who may write") from error
-        time.sleep(_POLL_S)
+        polling.sleep(_POLL_S)

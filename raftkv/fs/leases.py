@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 
+from raftkv import polling
 from raftkv.errors import RaftkvError
 from raftkv.forks import per_process
 from raftkv.fs.layout import blob_key
@@ -67,7 +68,7 @@ class _Renewer:
 
     def _run(self) -> None:
         while self._renew_due():
-            time.sleep(TTL_MS / 1000 / _CHECKS_PER_TTL)
+            polling.sleep(TTL_MS / 1000 / _CHECKS_PER_TTL)
 
     def _renew_due(self) -> bool:
         """Renew the leases that are due, and return whether there are any leases."""

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from raftkv import polling
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import Address, Settings
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, Unavailable
@@ -83,7 +84,7 @@ def ask_nodes(
                 reasons.append(f"{address}: {localized(str(error))}")
         if not worth_waiting or time.monotonic() >= end_s:
             raise Unavailable("; ".join(reasons))
-        time.sleep(_PAUSE_S)
+        polling.sleep(_PAUSE_S)
 
 
 def fields_in(pages: Iterable[Page]) -> dict[bytes, bytes]:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from raftkv import polling
 from raftkv.backup.manifest import Source, group_map_of
 from raftkv.backup.pages import read_page
 from raftkv.codec.origin import origin_of
@@ -131,7 +132,7 @@ class Query:
         if self._cancelled:
             raise Unavailable(self._cancelled)
         if time.monotonic() >= self._yield_s:
-            time.sleep(0)  # release the GIL now, rather than after the switch interval
+            polling.sleep(0)  # release the GIL now, rather than after the switch interval
             self._yield_s = time.monotonic() + _SLICE_S
 
     def _note_progress(self, done: int, total: int) -> None:

@@ -258,7 +258,7 @@ class ClientServer(ClientConnections):
             if not any(client.input_bytes or client.owes_replies for client in self._all):
                 return
             traffic = self.received_bytes, self.sent_bytes
-            await asyncio.sleep(_QUIET_SECONDS)
+            await asyncio.tasks.sleep(_QUIET_SECONDS)
             if traffic == (self.received_bytes, self.sent_bytes):
                 break
         for client in tuple(self._all):
@@ -273,7 +273,7 @@ class ClientServer(ClientConnections):
             try:
                 client.flush()
                 while client.encoding:
-                    await asyncio.sleep(0)
+                    await asyncio.tasks.sleep(0)
                     client.flush()
             except Exception as error:
                 self._reply_failed(client, error)

@@ -95,7 +95,7 @@ class GroupLinks:
             self._failures[address] = link.reason
             self._network.events.warning("group_unreachable", address=address, reason=link.reason)
         if link.ended:
-            await asyncio.sleep(REDIAL_SECONDS)
+            await asyncio.tasks.sleep(REDIAL_SECONDS)
             self._on_failed(address)
         link.end("the link is idle")
         del self._links[address]

@@ -121,7 +121,7 @@ class RepairPhase(StartingHost):
     async def _tick(self) -> None:
         ticked = reported = self._loop.time()
         while True:
-            await asyncio.sleep(TICK_MS / 1000)
+            await asyncio.tasks.sleep(TICK_MS / 1000)
             now = self._loop.time()
             self._guarded(self._repair.tick, int((now - ticked) * 1000))
             ticked = now

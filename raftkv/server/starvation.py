@@ -13,6 +13,7 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from raftkv import polling
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.raft import Role
 
@@ -36,7 +37,7 @@ def waits_for_gil() -> bool:
     A busy machine delays this thread too, but then the process uses no CPU time meanwhile.
     """
     began_s, cpu_s = time.perf_counter(), time.process_time()
-    time.sleep(0.0002)
+    polling.sleep(0.0002)
     waited_s = time.perf_counter() - began_s
     return waited_s >= max(sys.getswitchinterval(), _HARMLESS_WAIT_S) and time.process_time() - cpu_s >= _MIN_CPU_S
 

@@ -18,13 +18,13 @@ from __future__ import annotations
 
 import random
 import threading
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import dropwhile
 from typing import Final
 
+from raftkv import polling
 from raftkv.client.command import AnyCommand, read
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import RETRY_S, Backend
@@ -248,7 +248,7 @@ def _is_held(own: OwnClient, hold: _Hold) -> bool:
         try:
             own.client().run(hold.command("RAFTKV.LOCK.CHECK"))
         except (Refused, Uncertain):
-            time.sleep(RETRY_S)
+            polling.sleep(RETRY_S)
         except ReplyError as error:
             if error.code not in ("LOCKLOST", "NOPERM"):
                 raise

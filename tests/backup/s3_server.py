@@ -38,4 +38,5 @@ class Clock:
 def pausing_clock(monkeypatch):
     """Return a `Clock` that times the retries of requests."""
     monkeypatch.setattr("raftkv.backup.s3_requests.time", clock := Clock())
+    monkeypatch.setattr("raftkv.backup.s3_requests.polling", clock)
     return clock

@@ -120,9 +120,8 @@ def test_a_successor_that_continues_another_log_says_nothing_about_the_writes():
 def test_a_fenced_start_waits_until_the_other_instance_serves(monkeypatch):
     old, later = Claimant(), []
     write_claim(old.bucket.root, claim_above(old.claim))
-    monkeypatch.setattr(
-        takeover, "time", Mock(monotonic=lambda: len(later), sleep=lambda _: later.append(Claimant(old.bucket)))
-    )
+    monkeypatch.setattr(takeover, "time", Mock(monotonic=lambda: len(later)))
+    monkeypatch.setattr(takeover, "polling", Mock(sleep=lambda _: later.append(Claimant(old.bucket))))
     Takeover(old.bucket.root, None, "raftkv", Mock(), Mock(), old.claim).wait_for_successor(5)
     assert len(later) == 1
 

@@ -24,6 +24,7 @@ from pysyncobj.node import Node, TCPNode
 from pysyncobj.syncobj import VERSION
 from pysyncobj.transport import TCPTransport, TransportNotReadyError
 
+from raftkv import polling
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, Unavailable, Uncertain
 from raftkv.events import event_logger
 from raftkv.objects.syncobj.admin import Admin, Answer
@@ -303,7 +304,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
                     raise SyncObjException("Timeout") from Unavailable(
                         "a majority of the nodes has to run, and all if the cluster is new"
                     )
-                time.sleep(_PAUSE_SECONDS)
+                polling.sleep(_PAUSE_SECONDS)
             if engine.empty_at() is None:
                 raise SyncObjException(_HAS_STATE)
             journal, dump = (None if file is None else Path(file) for file in (journalFile, fullDumpFile))

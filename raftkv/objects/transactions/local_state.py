@@ -31,7 +31,7 @@ class LocalReads:
         if self._is_async and is_first:
             if not self._can_rerun:  # the wait for a connection keeps gathered blocks from all reading at once
                 return None
-            await asyncio.sleep(0)  # a task that polls with transactions must let the others run
+            await asyncio.tasks.sleep(0)  # a task that polls with transactions must let the others run
         # A transaction that waits for a connection should do so before it reads, when nothing can conflict yet.
         if is_first and not (self._state.is_current() and self._pool.has_room):
             return None

@@ -73,6 +73,6 @@ class SuccessorWait:
             if time.monotonic() >= end_s:
                 self._events.warning("successor_missing", reason="the instance that fenced this one does not serve yet")
                 break
-            await asyncio.sleep(_POLL_S)
+            await asyncio.tasks.sleep(_POLL_S)
         self.end()
         return None if self.found is None else self.found.restored

@@ -58,7 +58,7 @@ class LastBackup:
             if now_s >= retry_s:
                 retry_s = float("inf")
                 self._upkeep.request_backup()
-            await asyncio.sleep(_POLL_S)
+            await asyncio.tasks.sleep(_POLL_S)
         if self.backed_up_index() < write_index:
             self.incomplete = schedule.failure or f"the backup had not ended after {time.monotonic() - started_s:.0f} s"
             self._replica.events.error("backup_log_incomplete", index=self.backed_up_index(), reason=self.incomplete)

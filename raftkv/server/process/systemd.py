@@ -68,7 +68,7 @@ class Notifier:
         """Report that the event loop runs, until cancelled. A node without a quorum is alive: a restart would not help."""
         while self._watchdog_s:
             self._send("WATCHDOG=1")
-            await asyncio.sleep(self._watchdog_s / _PINGS_PER_WATCHDOG_PERIOD)
+            await asyncio.tasks.sleep(self._watchdog_s / _PINGS_PER_WATCHDOG_PERIOD)
 
     async def follow(self, node: Observed) -> None:
         """Report the state of `node` until it begins to stop."""

@@ -64,5 +64,5 @@ async def find_own_group(
         if reason != logged_reason:
             logged_reason = reason
             events.warning("cluster_not_found", address=str(contacts), reason=reason)
-        await asyncio.sleep(PAUSE_SECONDS)
+        await asyncio.tasks.sleep(PAUSE_SECONDS)
     return hello, False

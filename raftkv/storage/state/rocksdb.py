@@ -30,7 +30,6 @@ import re
 import shutil
 import tempfile
 import threading
-import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -40,6 +39,7 @@ from typing import Final, cast
 
 from msgspec import Struct
 
+from raftkv import polling
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
@@ -308,7 +308,7 @@ class RocksStore:
                 if not isinstance(storage_error("write", self.path, error), Busy):
                     raise
             database.flush()
-            time.sleep(_STALL_PAUSE_SECONDS)
+            polling.sleep(_STALL_PAUSE_SECONDS)
         database.flush()
         self._reclaimer.compact_from(_AFTER_ALL_ROWS)
         for log in self.path.glob("LOG*"):
@@ -847,7 +847,7 @@ def _verify(iterator: rocksdict.RdictIter, path: Path) -> None:
             step()
             count += 1
             if count % _PAGE_ROWS == 0:
-                time.sleep(0)
+                polling.sleep(0)
         iterator.status()
     except Exception as error:
         raise storage_error("read", path, error) from error
@@ -860,7 +860,7 @@ def _count(iterator: rocksdict.RdictIter, start: bytes, end: bytes, path: Path) 
         while iterator.valid() and iterator.key() < end:
             count += 1
             if count % _PAGE_ROWS == 0:
-                time.sleep(0)  # release the GIL now, rather than after the switch interval
+                polling.sleep(0)  # release the GIL now, rather than after the switch interval
             iterator.next()
         iterator.status()
     except Exception as error:

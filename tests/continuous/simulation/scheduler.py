@@ -92,8 +92,9 @@ class Scheduler:
             "time": SimpleNamespace(
                 monotonic=lambda: self.now_s, sleep=self.sleep, time_ns=lambda: self.wall_ms() * 1_000_000
             ),
+            "polling": SimpleNamespace(sleep=self.sleep),
             "monotonic_ms": lambda: int(self.now_s * 1000),
-            "asyncio": SimpleNamespace(sleep=sleep),
+            "asyncio": SimpleNamespace(tasks=SimpleNamespace(sleep=sleep)),
             "threading": SimpleNamespace(Event=partial(Event, self), Thread=thread, Lock=threading.Lock),
             "NodeThread": thread,
             "Future": partial(Future, self),

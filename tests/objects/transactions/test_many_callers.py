@@ -242,7 +242,7 @@ def test_a_rerun_may_queue_in_the_second_half_of_the_timeout(client, monkeypatch
     """Otherwise the end of a long queue races, and most of it times out."""
     runs, limits, join = [], [], item_queues.Contender.join
     monkeypatch.setattr(item_queues.Contender, "join", lambda *call: limits.append(call[2]) or join(*call))
-    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + 30 * len(runs), sleep=time.sleep)
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + 30 * len(runs))
     monkeypatch.setattr("raftkv.client.runs.time", clock)
 
     def losing(t):
