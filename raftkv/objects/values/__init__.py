@@ -14,4 +14,5 @@
     value_parts.py       relates the parts of a value to the parts of its JSON
     untyped_parts.py     refuses arguments that would arrive converted for lack of an annotation
     round_trip.py        checks that a value survives JSON encoding
+    identical.py         recognises a value that needs no such check
 """
