@@ -14,8 +14,10 @@ _FRAME_ARGUMENTS: Final = 8
 
 def check_size(commands: list[AnyCommand]) -> None:
     """Raise `InvalidRequest` unless `commands` fit in one log entry."""
-    arguments = sum([len(command.args) + 1 for command in commands]) + _FRAME_ARGUMENTS
-    size_bytes = sum([sum(map(len, command.args)) for command in commands])
+    arguments, size_bytes = _FRAME_ARGUMENTS, 0
+    for command in commands:
+        arguments += len(command.args) + 1
+        size_bytes += sum(map(len, command.args))
     if arguments > MAX_ARGUMENTS or size_bytes > MAX_WRITE_BYTES:
         raise InvalidRequest(
             f"the write has {size_bytes} bytes in {arguments} arguments, but one log entry holds at most "

@@ -1,17 +1,21 @@
-"""The first attempt of a single write needs no retry state, and behaves like one that has it."""
+"""The first attempt of a single read or write needs no retry state, and behaves like one that has it."""
 
 from __future__ import annotations
 
+import random
 from unittest import mock
 
 import pytest
 
 from raftkv.client import protocol
+from raftkv.client.command import AnyCommand
+from raftkv.client.options import View
 from raftkv.client.replies import Answer
 from raftkv.errors import ReplyError
-from tests.client.scripted_nodes import INCR, ClientHarness
+from tests.client.scripted_nodes import GET, INCR, ClientHarness
 
 CODES = ("CLUSTERDOWN", "OVERLOADED", "UNCERTAIN", "UNDERREPLICATED", "FORGOTTEN", "NOSESSION", "GAP", "WRONGTYPE")
+VIEWS = (View(), View("local"), View("session"), View("bounded", 200), View(writes="all"))
 
 
 def connected() -> ClientHarness:
@@ -29,9 +33,33 @@ def test_a_successful_write_builds_no_call() -> None:
     assert (call.mock_calls, harness.names()) == ([], ["INCR #2", "INCR #3"])
 
 
+def test_a_successful_read_builds_no_call() -> None:
+    harness = connected()
+    with mock.patch.object(protocol, "Call") as call:
+        assert harness.do(GET) == [b"1"]
+    assert call.mock_calls == []
+
+
+def test_random_calls_send_what_the_general_path_sends() -> None:
+    """A connection keeps the options of the last call's view."""
+
+    def trace() -> tuple[object, ...]:
+        harness, rng = connected(), random.Random(1)
+        calls = [(rng.choice([GET, GET, INCR]), rng.choice(VIEWS)) for _ in range(60)]
+        outcomes = [harness.drive(harness.core.perform(harness.slot, [command], 5.0, view)) for command, view in calls]
+        return repr(outcomes), harness.asked
+
+    with mock.patch.object(protocol.ClientProtocol, "_is_ready_for", return_value=False):
+        expected = trace()
+    assert trace() == expected, "other requests"
+
+
+@pytest.mark.parametrize("command", [INCR, GET], ids=["write", "read"])
 @pytest.mark.parametrize("takes_s", [0, 10], ids=["in time", "at the deadline"])
 @pytest.mark.parametrize("failure", [*map(ReplyError, CODES), OSError("reset"), b"malformed"], ids=repr)
-def test_a_failure_is_handled_as_on_the_general_path(failure: Answer | OSError, takes_s: int) -> None:
+def test_a_failure_is_handled_as_on_the_general_path(
+    failure: Answer | OSError, takes_s: int, command: AnyCommand
+) -> None:
     """The outcomes, requests, connections and pauses are equal, also for the next write."""
 
     def trace() -> tuple[object, ...]:
@@ -45,7 +73,7 @@ def test_a_failure_is_handled_as_on_the_general_path(failure: Answer | OSError, 
             return failure
 
         harness.script = fail_once
-        return repr(harness.do(INCR) + harness.do(INCR)), harness.asked, harness.opened, harness.world.now_s
+        return repr(harness.do(command) + harness.do(INCR)), harness.asked, harness.opened, harness.world.now_s
 
     with mock.patch.object(protocol.ClientProtocol, "_is_ready_for", return_value=False):
         expected = trace()
