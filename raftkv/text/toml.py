@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -11,7 +12,11 @@ from raftkv.errors import InvalidSettings
 from raftkv.text.files import decode_text, read_bytes
 
 MAX_FILE_BYTES: Final = 64 << 10
+MAX_KEY_PARTS: Final = 64
+"""tomllib needs memory in proportion to the square of the number of parts in a dotted key."""
 _MAX_NAME_LETTERS: Final = 64
+_KEY_PART: Final = r"""(?:[\w-]++|'[^'\n]*+'|"(?:[^"\\\n]|\\.)*+")"""
+_LONG_KEY: Final = re.compile(rf"(?:\.[ \t]*+{_KEY_PART}[ \t]*+){{{MAX_KEY_PARTS}}}")
 
 
 def read_toml(path: Path) -> dict[str, object]:
@@ -30,6 +35,9 @@ def parse_toml(data: bytes, path: Path) -> dict[str, object]:
         InvalidSettings: The data is not valid TOML.
     """
     text = decode_text(data, what=str(path))
+    if (found := _LONG_KEY.search(text)) is not None:
+        line = text.count("\n", 0, found.start()) + 1
+        raise InvalidSettings(f"{path} has a dotted name of more than {MAX_KEY_PARTS} parts in line {line}")
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.toml import parse_toml
+from raftkv.text.toml import MAX_KEY_PARTS, parse_toml
 
 START = '# a comment may have\u00a0one\ndata_dir = "d\u00a0\u2028"\n'
 
@@ -18,3 +18,14 @@ def test_the_line_and_column_are_named(line, column):
     """They lead to a character from a web page, even if it is invisible."""
     with pytest.raises(InvalidSettings, match=f"line 3, column {column}"):
         parse_toml(f"{START}{line}\n".encode(), Path("node.toml"))
+
+
+@pytest.mark.parametrize("part", ["a", ' "a\\"." ', "\t'.'", '""'])
+@pytest.mark.parametrize("form", ["{} = 1", "[{}]", "[[{}]]", "x = {{ {} = 1 }}"])
+def test_a_dotted_key_has_a_limit(part, form):
+    def parsed(parts):
+        return parse_toml((START + form.format(".".join([part] * parts))).encode(), Path("node.toml"))
+
+    assert len(parsed(MAX_KEY_PARTS)) == 2
+    with pytest.raises(InvalidSettings, match="line 3"):
+        parsed(MAX_KEY_PARTS + 1)
