@@ -4,7 +4,7 @@
 local floor, char, byte, sub, find, match = math.floor, string.char, string.byte, string.sub, string.find, string.match
 local type, concat = type, table.concat
 
-local this_chunk, step, null = ...
+local this_chunk, step, walk, null = ...
 local cjson = { null = null, _NAME = "cjson", _VERSION = "2.1.0" }
 
 local BYTES_PER_STEP = 64
@@ -91,7 +91,7 @@ local function array_length(value)
 end
 
 local function encode(value, depth)
-    step()
+    walk.visit()
     local kind = type(value)
     if kind == "string" then
         return encode_string(value)
@@ -260,6 +260,7 @@ function cjson.encode(...)
     if select("#", ...) ~= 1 then
         error("bad argument #1 to 'encode' (expected 1 argument)", 2)
     end
+    walk.begin()
     local ok, result = pcall(encode, ..., 1)
     return ok and result or error(result, result == "not enough memory" and 0 or 2)
 end
@@ -280,7 +281,7 @@ end
 
 -- Return another copy of the library, with options of its own.
 function cjson.new()
-    local copy, reset = this_chunk(this_chunk, step, null)
+    local copy, reset = this_chunk(this_chunk, step, walk, null)
     reset()
     return copy
 end

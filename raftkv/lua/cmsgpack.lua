@@ -1,6 +1,6 @@
 -- The `cmsgpack` library, with the interface of lua-cmsgpack: converts between values and MessagePack.
 
-local struct, step = ...
+local struct, step, walk = ...
 
 local floor, char, byte, sub, type = math.floor, string.char, string.byte, string.sub, type
 local cmsgpack = { _NAME = "cmsgpack", _VERSION = "lua-cmsgpack 0.4.0" }
@@ -50,7 +50,7 @@ local function header(count, fixed, wide)
 end
 
 local function pack(value, depth)
-    step()
+    walk.visit()
     local kind = type(value)
     if kind == "string" then
         local size = #value
@@ -87,6 +87,7 @@ function cmsgpack.pack(...)
     if count == 0 then
         error("bad argument #0 to 'pack' (MessagePack pack needs input.)", 2)
     end
+    walk.begin()
     for index = 1, count do
         parts[index] = pack(parts[index], 0)
     end

@@ -15,6 +15,8 @@ local input, output, exit, getinfo = io.stdin, io.stdout, os.exit, debug.getinfo
 local in_coroutine = coroutine.running
 
 local MAX_REPLY_DEPTH = 32
+local MAX_REPEATED_VALUES, SLOT_BYTES = 1000000, 16
+local TOO_MANY_REPEATS = "tables that occur more than once repeat over " .. MAX_REPEATED_VALUES .. " values"
 local COLLECT_ABOVE_KIB = 16 * 1024
 local MAX_UNREAD_CALLS = 256 -- in a row, so that a loop learns of an error
 local STEPS_PER_REPORT = 4096
@@ -34,10 +36,26 @@ local function step(count)
     end
 end
 
+-- A table may be in another several times, so 30 small tables can stand for a billion values. Each value that an
+-- encoder visits for the first time takes a slot of Lua's memory, which bounds their number without any record of them.
+local walk, values_left = {}, 0
+
+function walk.begin()
+    values_left = collectgarbage("count") * 1024 / SLOT_BYTES + MAX_REPEATED_VALUES
+end
+
+function walk.visit(steps)
+    values_left = values_left - 1
+    if values_left < 0 then
+        error(TOO_MANY_REPEATS, 0)
+    end
+    step(steps)
+end
+
 local struct = include("struct", step)
-local cmsgpack, pack_integer, big_endian = include("cmsgpack", struct, step)
+local cmsgpack, pack_integer, big_endian = include("cmsgpack", struct, step, walk)
 local new_cjson = assert(loadstring(sources["cjson.lua"], "@cjson.lua"))
-local cjson, reset_cjson = new_cjson(new_cjson, step, newproxy())
+local cjson, reset_cjson = new_cjson(new_cjson, step, walk, newproxy())
 local rewrite_unread_calls = include("unread_calls")
 
 -- Talking to the node.
@@ -386,7 +404,7 @@ local function encode_list(value, depth)
 end
 
 function encode(value, depth)
-    step(2)
+    walk.visit(2)
     local kind = type(value)
     if kind == "string" then
         return binary(value)
@@ -421,6 +439,15 @@ function encode(value, depth)
         return container(map and MAP or SET, parts)
     end
     return encode_list(value, depth)
+end
+
+local function encode_result(value)
+    walk.begin()
+    local ok, result = pcall(encode, value, 1)
+    if result == TOO_MANY_REPEATS then
+        return tagged(ERROR, "ERR the result is too large: " .. result)
+    end
+    return ok and result or error(result, 0)
 end
 
 -- Running scripts.
@@ -458,7 +485,7 @@ local function run(start, body, source, name)
     local ok, result = checked(xpcall(start, with_line))
     check_connection()
     if ok then
-        return encode(result, 1)
+        return encode_result(result)
     end
     local problem, line = result, nil
     if type(result) == "table" then
@@ -512,7 +539,7 @@ end
 local function inspect_library(source)
     local callbacks, result = instantiate(source, false)
     protocol = "2"
-    return callbacks and encode(result, 1) or tagged(ERROR, result)
+    return callbacks and encode_result(result) or tagged(ERROR, result)
 end
 
 local function call_function(sha, keys, arguments, seed, name)

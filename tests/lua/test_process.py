@@ -87,6 +87,15 @@ def test_a_script_that_ends_the_process_has_no_effect(limited):
     assert (rig.eval("return redis.call('exists', 'k')"), rig.messages) == (0, [])
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("result", ["t", "cjson.encode(t)", "cmsgpack.pack(t)"])
+def test_tables_may_repeat_a_million_values_but_not_a_billion(result):
+    rig = Rig(shared_process())
+    source = "local t = {} for _ = 1, ARGV[1] do t = {t, t, t, t} end return " + result
+    assert not isinstance(rig.do("EVAL", source, "0", "6"), Failure)
+    assert "more than once" in rig.do("EVAL", source, "0", "15").message
+
+
 def test_an_interrupted_call_cannot_leave_its_reply_for_the_next_script(limited):
     """Stack overflows at every depth interrupt one call between its request and its reply."""
     rig = Rig(limited)
