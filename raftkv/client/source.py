@@ -13,8 +13,7 @@ import asyncio
 import os
 import weakref
 from collections import deque
-from collections.abc import AsyncGenerator, Hashable
-from contextlib import suppress
+from collections.abc import Hashable
 from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
@@ -23,6 +22,7 @@ from raftkv.client.aio import AsyncClient
 from raftkv.client.channel import is_closed, pool_of
 from raftkv.client.client import Client
 from raftkv.client.embedded import EmbeddedNode, for_own_threads
+from raftkv.client.loop_end import at_loop_end
 from raftkv.client.portable import Portable
 from raftkv.client.protocol import CLOSED
 from raftkv.client.url import parse_url
@@ -42,16 +42,7 @@ class _SharedClient:
         if isinstance(client, Client):
             weakref.finalize(self, client.close).atexit = False
         else:
-            self._closer = _close_when_finalised(client)
-            with suppress(StopIteration):  # advance the generator to its yield
-                anext(self._closer).send(None)
-
-
-async def _close_when_finalised(client: AsyncClient[bytes]) -> AsyncGenerator[None, None]:
-    try:
-        yield
-    finally:
-        client.close()
+            self._closer = at_loop_end(client.close)
 
 
 _shared: Final[weakref.WeakValueDictionary[Hashable, _SharedClient]] = weakref.WeakValueDictionary()

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import os
 import subprocess
 import sys
 import threading
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -236,3 +239,13 @@ def test_a_node_of_another_cluster_is_refused(raftkv_cluster: Cluster) -> None:
     """What cannot be killed here is not said to have been."""
     with pytest.raises(raftkv.InvalidRequest, match="not a node of this cluster"):
         raftkv_cluster.kill(raftkv.Node(None))
+
+
+def test_an_idle_asyncio_client_closes_its_sockets_with_its_event_loop(cluster):
+    client = raftkv.connect_async(cluster.url)
+    with warnings.catch_warnings(record=True) as errors:
+        warnings.simplefilter("always", ResourceWarning)
+        assert [asyncio.run(client.incr("runs")) for _ in range(2)] == [1, 2]
+        client.close()
+        gc.collect()
+    assert [each.message for each in errors if "transport" in str(each.message).lower()] == []
