@@ -21,6 +21,14 @@ def test_nothing_is_loaded():
     assert not heavy & set(sys.modules)
 """
 
+NOT_REWRITTEN = """
+from importlib.machinery import SourceFileLoader
+import raftkv.slots
+
+def test_only_this_file_is_rewritten():
+    assert [isinstance(each, SourceFileLoader) for each in (raftkv.slots.__loader__, __loader__)] == [True, False]
+"""
+
 WITH_A_DIRECTORY = """
 import raftkv
 
@@ -118,6 +126,21 @@ def run_tests(text: str, directory: Path, *options: str, typed: str = "") -> str
 def test_a_project_that_does_not_use_it_loads_nothing(tmp_path: Path) -> None:
     """pytest reads the plugin wherever raftkv is installed: no client, no server and no database comes with it."""
     assert "1 passed" in run_tests(UNUSED, tmp_path)
+
+
+@pytest.mark.long
+def test_pytest_neither_recompiles_the_server_nor_warns_of_an_earlier_import(tmp_path: Path) -> None:
+    (tmp_path / "test_program.py").write_text(NOT_REWRITTEN, encoding="utf-8")
+    runner = "import raftkv, pytest; pytest.main(['-q', '-W', 'error::pytest.PytestAssertRewriteWarning'])"
+    ended = subprocess.run(
+        [sys.executable, "-c", runner],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_SECONDS,
+        check=False,
+    )
+    assert "1 passed" in ended.stdout, ended.stdout + ended.stderr
 
 
 @pytest.mark.long
