@@ -22,7 +22,7 @@ def a_read_keeps_the_level_of_its_connection(patch: pytest.MonkeyPatch) -> None:
     is_ready = protocol.ClientProtocol._is_ready_for
 
     def any_read(core, slot, command, *rest):
-        return command.kind is Kind.READ or is_ready(core, slot, command, *rest)
+        return (command.kind is Kind.READ and slot.address is not None) or is_ready(core, slot, command, *rest)
 
     patch.setattr(protocol.ClientProtocol, "_is_ready_for", any_read)
 
