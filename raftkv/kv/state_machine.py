@@ -358,7 +358,7 @@ class KvMachine:
             return self._position.clock_ms
         if self._sweep is not None:
             due_ms = min(due_ms or MAX_MS, self.clock_ms + index_sweep.INTERVAL_MS)
-        timer_ms = None if self._timers is None else self._timers.next_batch_ms
+        timer_ms = None if self._timers is None else self._timers.next_batch_ms(self.offsets.cluster_ms)
         return due_ms if timer_ms is None or (due_ms is not None and due_ms < timer_ms) else timer_ms
 
     @property
@@ -711,10 +711,13 @@ class KvMachine:
             changes.bucket_rows = self._bucket_rows
             if self._migration_cursor or not RULES[entry.before.version].indexes_ranks:
                 rank_migration.advance(changes, self._store, self._migration_cursor or VALUES)
-        if self._timers is None or not (self._timers.lease_timers or self._timers.first_log_ms <= clock_ms):
+        if self._timers is None:
+            return False
+        is_due = self._timers.first_due_ms(changes.offset_ms) <= clock_ms
+        if not (is_due or self._timers.lease_timers):
             return False
         clocks = timers.advance(changes)
-        return clocks.first_lease_ms <= clocks.lease_ms or clocks.first_log_ms <= clock_ms
+        return is_due or clocks.first_lease_ms <= clocks.lease_ms
 
     def _finish(self, entry: _Entry, results: list[SessionBatchReplies]) -> ApplySlices:
         """Add the rows of the sessions and the position, write everything at once, and update what is in memory."""

@@ -41,7 +41,7 @@ class UnlessExpired(Read, frozen=True, array_like=True, gc=False):
 
     def read(self, keys: Keyspace) -> Reply:
         clocks = timers.TABLE.get(keys) or timers.Clocks()
-        keys.intercept(lambda rows: _CheckedRows(rows, keys.clock_ms, self.until_ms, clocks))
+        keys.intercept(lambda rows: _CheckedRows(rows, keys.clock_ms, self.until_ms, clocks, keys.offset_ms))
         try:
             return self.command.read(keys)
         except _Expired:
@@ -52,13 +52,14 @@ class UnlessExpired(Read, frozen=True, array_like=True, gc=False):
 class _CheckedRows:
     """`Rows` that raise `_Expired` at a row which the time from `clock_ms` to `until_ms` may change."""
 
-    def __init__(self, rows: Rows, clock_ms: int, until_ms: int, clocks: timers.Clocks) -> None:
+    def __init__(self, rows: Rows, clock_ms: int, until_ms: int, clocks: timers.Clocks, offset_ms: int) -> None:
         self._rows = rows
         self._clock_ms = clock_ms
         self._until_ms = until_ms
-        self._lease_clock_lags = clocks.next_batch_ms is not None and clocks.next_batch_ms <= until_ms
+        batch_ms = clocks.next_batch_ms(offset_ms)
+        self._lease_clock_lags = batch_ms is not None and batch_ms <= until_ms
         lease_ends = clocks.lease_timers > 0 and clocks.first_lease_ms - clocks.lease_ms <= until_ms - clocks.stamp_ms
-        self._timer_fires = lease_ends or clocks.first_log_ms <= until_ms
+        self._timer_fires = lease_ends or clocks.first_due_ms(offset_ms) <= until_ms
 
     def get(self, key: bytes) -> bytes | None:
         if (self._timer_fires and key.startswith(ORDERED)) or (self._lease_clock_lags and key == CLOCKS):

@@ -85,6 +85,11 @@ def seeds():
             b"TASK.SERVE 1 1 q f\nTASK.TAKE 1 2 PROFILE\nTASK.FAIL a 6 e DELAY 5\nTASK.BTAKE 5 1 1 PROFILE\n"
             b"TASK.POSTPONE b 8 why\nTASK.DELETE a scheduled\n\n\n\n\n"
         ).replace(b"PROFILE", Driver().write("RAFTKV.LEASE.GRANT 900", "RAFTKV.TASK.SERVE 1 1 q f")[1]),
+        (
+            b'LEASE.GRANT 900\nTASK.ENQUEUE a q f x LIMIT 1 PER 400\nTASK.ENQUEUE b q f x AFTER ["a"] LIMIT 1 PER 400\n'
+            b'TASK.ENQUEUE c q f x AFTER ["a","b"] EVENIFFAILED\nTASK.ENQUEUE d q f x AFTER ["e"]\nTASK.CLAIM 1 1 1 q f\n'
+            b"TASK.CANCEL a\n\nTASK.RETRY a\nTASK.RETRY b\n\nTASK.DELETE a queued\n\nTASK.DELETE b failed\n\n"
+        ),
     ]
 
 

@@ -15,6 +15,7 @@ from raftkv.kv.coordination import (
     locks,
     registry,
     schedules,
+    task_dependencies,
     task_lanes,
     task_limits,
     task_namespaces,
@@ -24,6 +25,7 @@ from raftkv.kv.coordination import (
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import CommandError
+from raftkv.kv.versions.rules import Rules, Version8
 from raftkv.router.frontend.blocked_clients import BlockedClients
 from raftkv.tasks.locks import AttemptLocks
 from raftkv.testing import Cluster
@@ -35,8 +37,10 @@ from tests.kv.coordination import (
     test_registry,
     test_schedules,
     test_task_databases,
+    test_task_dependencies,
     test_task_limits,
     test_task_profiles,
+    test_task_times,
 )
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
@@ -124,7 +128,7 @@ def an_election_renews_every_lease(patch):
 @plant("lease-ends", by=simulated(QUIET, "leases end"))
 def an_idle_leader_does_not_advance_the_lease_clock(patch):
     """Leases expire only while clients write."""
-    patch.setattr(timers.Clocks, "next_batch_ms", None)
+    patch.setattr(timers.Clocks, "next_batch_ms", lambda clocks, offset_ms: None)
 
 
 @plant("lease-takes-keys", by=simulated(QUIET, "revisions", "watches", "wake-ups"))
@@ -343,6 +347,83 @@ def the_tasks_of_a_dead_worker_keep_running(patch):
 def a_slot_is_never_taken(patch):
     """Every limited task is admitted."""
     patch.setattr(task_limits, "take", lambda *arguments: None)
+
+
+@plant("task-rate", by=simulated(QUIET, "task rate"))
+def a_period_frees_its_slot_at_once(patch):
+    """The timer of a claim ignores the period."""
+    take_for = task_limits.take_for
+    patch.setattr(
+        task_limits, "take_for", lambda changes, space, limit, per_ms, fence: take_for(changes, space, limit, 1, fence)
+    )
+
+
+@plant("task-rate", by=Checks((test_task_limits.test_a_slot_with_a_period_is_free_that_long_after_the_claim,)))
+def a_freed_slot_admits_nobody(patch):
+    """Tasks keep waiting after the period."""
+    patch.setitem(expiry._TIMERS, task_limits.TIMER, task_limits.period_ended)
+
+
+@plant(
+    "task-priority",
+    by=Checks((test_task_limits.test_an_urgent_task_takes_the_slot_of_the_queued_task_that_would_start_last,)),
+)
+def a_queued_task_keeps_its_slot(patch):
+    """An urgent task waits until a backlog of other tasks has run."""
+    patch.setattr(task_limits, "holder_below", lambda *arguments: None)
+
+
+@plant("task-parents", by=simulated(QUIET, "task parents"))
+def a_child_waits_only_for_its_first_parent(patch):
+    """A join runs before all its parts have finished."""
+    link = task_dependencies.link
+    patch.setattr(
+        task_dependencies, "link", lambda changes, child_id, child, ids: link(changes, child_id, child, ids[:1])
+    )
+
+
+@plant("task-parents", by=simulated(QUIET, "task parents"))
+def a_child_ignores_a_failed_parent(patch):
+    """It runs without its input."""
+    review = task_dependencies.review
+    patch.setattr(task_dependencies, "review", lambda *arguments: review(*arguments) and None)
+
+
+@plant("task-parents", by=Checks((test_task_dependencies.test_a_child_is_queued_after_its_last_parent,)))
+def a_parent_finishes_unnoticed(patch):
+    """Its children wait for ever."""
+    patch.setattr(task_dependencies, "notify_children", lambda *arguments: None)
+
+
+@plant("task-parents", by=Checks((test_task_dependencies.test_a_waiting_child_waits_for_a_parent_that_is_retried,)))
+def a_child_trusts_its_edges(patch):
+    """It is queued although a parent has just been retried."""
+    decide = tasks._decide
+
+    def without_review(changes, task_id, task):
+        (tasks._queue if task.awaits_parents else decide)(changes, task_id, task)
+
+    patch.setattr(tasks, "_decide", without_review)
+
+
+@plant(
+    "task-parents", by=Checks((test_task_dependencies.test_a_parent_is_kept_until_every_child_is_done_or_forgotten,))
+)
+def a_parent_is_never_released(patch):
+    """It stays after its children have gone."""
+    patch.setattr(task_dependencies, "unlink", lambda *arguments: ())
+
+
+@plant("task-time", by=Checks((partial(test_task_times.test_a_time_that_passes_in_a_suspend_is_due, 9, "queued"),)))
+def an_absolute_time_becomes_a_delay(patch):
+    """A task runs late by the length of a suspend."""
+    patch.setattr(Rules, "tasks_follow_wall_clock", False)
+
+
+@plant("task-time", by=Checks((partial(test_task_times.test_a_time_that_passes_in_a_suspend_is_due, 8, "scheduled"),)))
+def version_8_has_timers_on_the_wall_clock(patch):
+    """Replicas of two releases differ."""
+    patch.setattr(Version8, "tasks_follow_wall_clock", True)
 
 
 @plant(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftkv.kv.acl import rules, users
 from raftkv.kv.acl.users import DEFAULT, OPEN_DEFAULT, SUMMARY, USERS, User
 from raftkv.kv.command import Read, Write
-from raftkv.kv.coordination import leases, task_profiles, tasks
+from raftkv.kv.coordination import leases, task_profiles, task_records, tasks
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, fail
 
@@ -140,7 +140,7 @@ class TaskQueue(Read, frozen=True, array_like=True, gc=False):
     def read(self, keys: Keyspace) -> Reply:
         with keys.selected(self.database):
             running = None if self.fence is None else tasks.attempt(keys, self.id, self.fence)
-            task = running or tasks.find(keys, self.id)
+            task = running or task_records.find(keys, self.id)
         return None if task is None else task.options.queue
 
 

@@ -16,7 +16,7 @@ from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.local_wait import bounded
 from raftkv.kv.coordination import schedules
 from raftkv.kv.coordination.schedules import Declaration
-from raftkv.kv.coordination.tasks import MAX_NAME_BYTES
+from raftkv.kv.coordination.task_records import MAX_NAME_BYTES
 from raftkv.kv.key_access import Keys
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply, fail

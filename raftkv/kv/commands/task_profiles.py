@@ -20,7 +20,7 @@ from raftkv.kv.commands.leases import lease_id
 from raftkv.kv.commands.local_wait import Natural, bounded, number
 from raftkv.kv.commands.tasks import MAX_CLAIM, claim, parse_queues_and_names
 from raftkv.kv.coordination import task_lanes, task_namespaces, task_profiles, tasks
-from raftkv.kv.coordination.tasks import MAX_NAME_BYTES, Name
+from raftkv.kv.coordination.task_records import MAX_NAME_BYTES, Name
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import Reply, fail

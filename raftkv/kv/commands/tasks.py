@@ -4,17 +4,13 @@ Each database has its own tasks.
 
 For producers and operators::
 
-    RAFTKV.TASK.ENQUEUE id queue name arguments [option ...]   1; 0 if the id is in use or the CRON time was fired
-        PRIORITY -100..100   RETRIES n   BACKOFF ms   TIMEOUT ms   KEEP ms   DELAY ms | AT unix_ms
-        CRON schedule [MISSED]    with AT: only if the schedule has not reached that time; MISSED: and is not new
-        LIMIT n [KEY key] [SCOPE queue]   it starts only while fewer than n tasks with that key, or name, run in that
-                                  scope, which is its own queue by default
+    RAFTKV.TASK.ENQUEUE id queue name arguments [option ...]   see `task_enqueue`
     RAFTKV.TASK.SHOW id                          a map, with `arguments`, `result` and `error`; nil if unknown
     RAFTKV.TASK.WAIT id number timeout_ms        as SHOW, once it is finished; nil after the timeout; NOTASK
     RAFTKV.TASK.LIST [AFTER id] [COUNT n] [STATE s] [QUEUE q] [NAME n]   [the next AFTER or nil, [map ...]], by id
     RAFTKV.TASK.COUNTS                           a map from each queue to a map from each state to its number of tasks
     RAFTKV.TASK.CANCEL id                        1; 0 if it is finished; NOTASK
-    RAFTKV.TASK.RETRY id                         1 if it was failed, cancelled or scheduled, else 0; NOTASK
+    RAFTKV.TASK.RETRY id                         1 if it was failed, cancelled or delayed, else 0; NOTASK
     RAFTKV.TASK.DELETE id state                  1 if it was in that state, which is not `running`, else 0
 
 For workers::
@@ -45,7 +41,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Annotated, ClassVar, Final, Literal
 
-from msgspec import Meta, structs
+from msgspec import Meta
 
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import Command, Read, Write
@@ -53,8 +49,8 @@ from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.leases import keys_unless_own_lease, lease_id
 from raftkv.kv.commands.local_wait import LocalWait, Natural, bounded, number, options
-from raftkv.kv.coordination import leases, task_lanes, task_limits, task_namespaces, tasks
-from raftkv.kv.coordination.tasks import Duration, Name, Options, State, Task
+from raftkv.kv.coordination import leases, task_lanes, task_namespaces, task_records, tasks
+from raftkv.kv.coordination.task_records import Duration, Name, State, Task
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
@@ -68,56 +64,11 @@ MAX_LANES: Final = 10_000
 MAX_PAGE: Final = 1_000
 """The most tasks that one LIST looks at."""
 
-_TASK_STEPS: Final = 3 * ROW_STEPS
-_MAX_TIME_MS: Final = 1 << 48
+TASK_STEPS: Final = 3 * ROW_STEPS
 
 STATES: Final = tuple(state.name.lower().encode() for state in State)
 
 Payload = Annotated[bytes, Meta(max_length=tasks.MAX_PAYLOAD_BYTES)]
-
-
-class EnqueueTask(Write, frozen=True, array_like=True, gc=False, tag=330):
-    """RAFTKV.TASK.ENQUEUE. `at_ms` is an absolute time, or 0."""
-
-    since_version: ClassVar[int] = 2
-
-    id: Name
-    options: Options
-    arguments: Payload
-    delay_ms: Duration = 0
-    at_ms: Annotated[int, Meta(ge=0, le=_MAX_TIME_MS)] = 0
-    schedule: Name | None = None
-    missed: bool = False
-
-    def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
-        if self.schedule is not None and not tasks.fire(changes, self.schedule, self.at_ms, missed=self.missed):
-            return 0
-        due_ms = changes.to_log_time(self.at_ms) if self.at_ms else changes.clock_ms + self.delay_ms
-        return int(tasks.enqueue(changes, self.id, self.options, self.arguments, due_ms, self.limit()))
-
-    def limit(self) -> task_limits.Limit | None:
-        """The limit of the new task."""
-        return None
-
-    def named_keys(self, access: int) -> list[Keys]:
-        return [Keys(self.options.queue, access)]
-
-
-class EnqueueLimitedTask(EnqueueTask, frozen=True, array_like=True, gc=False, tag=600):
-    """RAFTKV.TASK.ENQUEUE with LIMIT."""
-
-    since_version: ClassVar[int] = 3
-
-    most: Annotated[int, Meta(ge=1, le=task_limits.MAX_LIMIT)] = 1
-    key: Name | None = None
-    scope: Name | None = None
-
-    def limit(self) -> task_limits.Limit:
-        return task_limits.Limit(self.scope or self.options.queue, self.key or self.options.name, self.most)
-
-    def named_keys(self, access: int) -> list[Keys]:
-        return [Keys(queue, access) for queue in dict.fromkeys((self.options.queue, self.limit().scope))]
 
 
 def _attempt(task_id: bytes, task: Task, arguments: bytes) -> Reply:
@@ -128,7 +79,7 @@ def _attempt(task_id: bytes, task: Task, arguments: bytes) -> Reply:
 def claim(changes: Changes, lease: int, lanes: Sequence[bytes], count: int) -> Reply:
     """Start up to `count` attempts from `lanes`, and return the reply of a claim."""
     claimed = tasks.claim(changes, lease, lanes, count)
-    changes.budget.step(_TASK_STEPS * len(claimed))
+    changes.budget.step(TASK_STEPS * len(claimed))
     changes.budget.answer(sum(len(arguments) for _, _, arguments in claimed))
     return [_attempt(*each) for each in claimed] or NO_ARRAY
 
@@ -211,7 +162,7 @@ class FailTask(Write, frozen=True, array_like=True, gc=False, tag=335):
     how: Literal["", "crashed", "final"] = ""
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         task = tasks.running(changes, self.id, self.fence)
         if self.how == "crashed":
             tasks.crash(changes, self.id, task, self.error)
@@ -232,7 +183,7 @@ class FailTaskWithDelay(Write, frozen=True, array_like=True, gc=False, tag=601):
     delay_ms: Duration
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         task = tasks.running(changes, self.id, self.fence)
         tasks.fail_attempt(changes, self.id, task, self.error, after_ms=self.delay_ms)
         return STATES[task.state]
@@ -249,7 +200,7 @@ class PostponeTask(Write, frozen=True, array_like=True, gc=False, tag=602):
     reason: bytes
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         tasks.postpone(changes, self.id, tasks.running(changes, self.id, self.fence), self.reason)
         return OK
 
@@ -264,7 +215,7 @@ class ReleaseTask(Write, frozen=True, array_like=True, gc=False, tag=336):
     fence: Natural
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         tasks.release(changes, self.id, tasks.running(changes, self.id, self.fence))
         return OK
 
@@ -292,7 +243,7 @@ class CancelTask(Write, frozen=True, array_like=True, gc=False, tag=338):
     id: Name
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         return int(tasks.cancel(changes, self.id))
 
 
@@ -305,7 +256,7 @@ class RetryTask(Write, frozen=True, array_like=True, gc=False, tag=339):
     id: Name
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         return int(tasks.retry(changes, self.id))
 
 
@@ -319,12 +270,15 @@ class DeleteTask(Write, frozen=True, array_like=True, gc=False, tag=603):
     state: State
 
     def apply(self, changes: Changes) -> Reply:
-        changes.budget.step(_TASK_STEPS)
+        changes.budget.step(TASK_STEPS)
         return int(tasks.delete(changes, self.id, self.state))
 
 
 def _summary(keys: Keyspace, task_id: bytes, task: Task) -> dict[Reply, Reply]:
     given = task.options
+    dependencies: dict[Reply, Reply] = {}
+    if task.parents:  # a reply in an entry of an older version must not change
+        dependencies = {b"parents": task.parents, b"waiting_for": task.waiting_for if task.awaits_parents else 0}
     return {
         b"id": task_id,
         b"queue": given.queue,
@@ -339,7 +293,8 @@ def _summary(keys: Keyspace, task_id: bytes, task: Task) -> dict[Reply, Reply]:
         b"lease": task.lease or None,
         b"created_ms": keys.to_wall_time(task.created_ms),
         b"changed_ms": keys.to_wall_time(task.changed_ms),
-        b"due_ms": keys.to_wall_time(task.due_ms) if task.due_ms else None,
+        b"due_ms": (task.due_ms if task.on_wall_clock else keys.to_wall_time(task.due_ms)) if task.due_ms else None,
+        **dependencies,
     }
 
 
@@ -351,7 +306,7 @@ class ShowTask(Read, frozen=True, array_like=True, gc=False, tag=340):
     id: Name
 
     def read(self, keys: Keyspace) -> Reply:
-        task = tasks.find(keys, self.id)
+        task = task_records.find(keys, self.id)
         if task is None:
             return None
         arguments, outcome = tasks.arguments(keys, self.id, task), tasks.outcome(keys, self.id, task)
@@ -432,13 +387,14 @@ class CountTasks(Read, frozen=True, array_like=True, gc=False, tag=343):
 FAMILY.declare("raftkv.task.counts", 1, "readonly", lambda args: CountTasks(), "Count the tasks by queue and state")
 
 
-def _name(data: bytes, what: str = "the task id") -> bytes:
-    return bounded(data, what, tasks.MAX_NAME_BYTES) or fail(f"{what} must not be empty")
+def parse_name(data: bytes, what: str = "the task id") -> bytes:
+    """An id, or the name of a queue, task or schedule."""
+    return bounded(data, what, task_records.MAX_NAME_BYTES) or fail(f"{what} must not be empty")
 
 
 def parse_attempt(args: Sequence[bytes]) -> tuple[bytes, int]:
     """The id and the fence that follow the command's name."""
-    return _name(args[1]), number(args[2], "the fence", 1)
+    return parse_name(args[1]), number(args[2], "the fence", 1)
 
 
 def queue_of_task(query: KeyQuery, fence: int | None = None) -> list[Keys]:
@@ -472,7 +428,7 @@ FAMILY.declare(
     "raftkv.task.cancel",
     2,
     "write fast",
-    lambda args: CancelTask(_name(args[1])),
+    lambda args: CancelTask(parse_name(args[1])),
     "Cancel a task",
     key_flags="RW update",
     find_keys=queue_of_task,
@@ -481,7 +437,7 @@ FAMILY.declare(
     "raftkv.task.retry",
     2,
     "write fast",
-    lambda args: RetryTask(_name(args[1])),
+    lambda args: RetryTask(parse_name(args[1])),
     "Queue a failed or cancelled task again",
     key_flags="RW update",
     find_keys=queue_of_task,
@@ -490,64 +446,17 @@ FAMILY.declare(
     "raftkv.task.show",
     2,
     "readonly",
-    lambda args: ShowTask(_name(args[1])),
+    lambda args: ShowTask(parse_name(args[1])),
     "Get a task with its outcome",
     find_keys=queue_of_task,
-)
-
-
-_NUMBERS: Final = {
-    b"PRIORITY": ("priority", -tasks.MAX_PRIORITY, tasks.MAX_PRIORITY),
-    b"RETRIES": ("retries", 0, tasks.MAX_RETRIES),
-    b"BACKOFF": ("backoff_ms", 0, tasks.MAX_DURATION_MS),
-    b"TIMEOUT": ("timeout_ms", 0, tasks.MAX_DURATION_MS),
-    b"KEEP": ("keep_ms", tasks.MIN_KEEP_MS, tasks.MAX_DURATION_MS),
-}
-
-
-def _parse_enqueue(args: Sequence[bytes]) -> Command:
-    valued = (*_NUMBERS, b"DELAY", b"AT", b"CRON", b"LIMIT", b"KEY", b"SCOPE")
-    given = options(args[5:], flags=(b"MISSED",), valued=valued)
-    if b"AT" in given and b"DELAY" in given:
-        fail("AT and DELAY exclude each other")
-    if (b"CRON" in given and b"AT" not in given) or (b"MISSED" in given and b"CRON" not in given):
-        fail("CRON needs AT, and MISSED needs CRON")
-    if (b"KEY" in given or b"SCOPE" in given) and b"LIMIT" not in given:
-        fail("KEY and SCOPE need LIMIT")
-    numbers = {
-        field: number(given[word], word.decode(), least, most)
-        for word, (field, least, most) in _NUMBERS.items()
-        if word in given
-    }
-    command = EnqueueTask(
-        _name(args[1]),
-        Options(_name(args[2], "the queue name"), _name(args[3], "the task name"), **numbers),
-        bounded(args[4], "the argument payload", tasks.MAX_PAYLOAD_BYTES),
-        number(given[b"DELAY"], "DELAY", 0, tasks.MAX_DURATION_MS) if b"DELAY" in given else 0,
-        number(given[b"AT"], "AT", 1, _MAX_TIME_MS) if b"AT" in given else 0,
-        _name(given[b"CRON"], "the schedule name") if b"CRON" in given else None,
-        b"MISSED" in given,
-    )
-    if b"LIMIT" not in given:
-        return command
-    return EnqueueLimitedTask(
-        **structs.asdict(command),
-        most=number(given[b"LIMIT"], "LIMIT", 1, task_limits.MAX_LIMIT),
-        key=_name(given[b"KEY"], "the key") if b"KEY" in given else None,
-        scope=_name(given[b"SCOPE"], "the scope") if b"SCOPE" in given else None,
-    )
-
-
-FAMILY.declare(
-    "raftkv.task.enqueue", -5, "write denyoom fast", _parse_enqueue, "Add a task to a queue", key_flags="RW update"
 )
 
 
 def parse_queues_and_names(args: Sequence[bytes]) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
     """Parse ``numqueues queue ... name ...``."""
     end = 1 + number(args[0], "the number of queues, which at least one task name must follow,", 1, len(args) - 2)
-    queues = tuple(_name(each, "the queue name") for each in dict.fromkeys(args[1:end]))
-    return queues, tuple(_name(each, "the task name") for each in dict.fromkeys(args[end:]))
+    queues = tuple(parse_name(each, "the queue name") for each in dict.fromkeys(args[1:end]))
+    return queues, tuple(parse_name(each, "the task name") for each in dict.fromkeys(args[end:]))
 
 
 def _parse_claim(args: Sequence[bytes]) -> ClaimTasks:
@@ -593,7 +502,7 @@ def _parse_fail(args: Sequence[bytes]) -> Command:
         fail(f"{b' and '.join(sorted(given)).decode()} exclude each other")
     error = args[3][: tasks.MAX_ERROR_BYTES]
     if b"DELAY" in given:
-        delay_ms = number(given[b"DELAY"], "DELAY", 0, tasks.MAX_DURATION_MS)
+        delay_ms = number(given[b"DELAY"], "DELAY", 0, task_records.MAX_DURATION_MS)
         return FailTaskWithDelay(*parse_attempt(args), error, delay_ms)
     return FailTask(*parse_attempt(args), error, "crashed" if b"CRASHED" in given else "final" if given else "")
 
@@ -621,7 +530,7 @@ def _parse_delete(args: Sequence[bytes]) -> Command:
     allowed = [state for state in STATES if state != b"running"]
     if args[2].lower() not in allowed:
         fail(f"the state must be one of {b', '.join(allowed).decode()}")
-    return DeleteTask(_name(args[1]), State(STATES.index(args[2].lower())))
+    return DeleteTask(parse_name(args[1]), State(STATES.index(args[2].lower())))
 
 
 FAMILY.declare(
@@ -636,7 +545,7 @@ FAMILY.declare(
 
 
 def _parse_wait(args: Sequence[bytes]) -> Command:
-    return WaitForTask(_timeout(args[3]), False, _name(args[1]), number(args[2], "the task's number"))
+    return WaitForTask(_timeout(args[3]), False, parse_name(args[1]), number(args[2], "the task's number"))
 
 
 FAMILY.declare(
@@ -655,7 +564,7 @@ def _parse_list(args: Sequence[bytes]) -> Command:
     if state is not None and state not in STATES:
         fail(f"STATE must be one of {b', '.join(STATES).decode()}")
     return ListTasks(
-        bounded(given.get(b"AFTER", b""), "AFTER", tasks.MAX_NAME_BYTES),
+        bounded(given.get(b"AFTER", b""), "AFTER", task_records.MAX_NAME_BYTES),
         number(given.get(b"COUNT", b"100"), "COUNT", 1, MAX_PAGE),
         None if state is None else State(STATES.index(state)),
         given.get(b"QUEUE"),

@@ -9,7 +9,17 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from raftkv.kv.coordination import hash_feeds, leases, locks, registry, task_profiles, tasks, timers
+from raftkv.kv.coordination import (
+    hash_feeds,
+    leases,
+    locks,
+    registry,
+    task_dependencies,
+    task_limits,
+    task_profiles,
+    tasks,
+    timers,
+)
 from raftkv.kv.keyspace import Changes
 
 MAX_ROWS_PER_BATCH: Final = 5_000
@@ -34,6 +44,8 @@ _TIMERS: Final[dict[bytes, Callable[[Changes, int, bytes], None]]] = {
     leases.TIMER: lambda changes, due_ms, name: end_lease(changes, int.from_bytes(name)),
     tasks.SHARED_TIMER: tasks.shared_timer_fired,
     tasks.TIMER: tasks.timer_fired,
+    task_dependencies.TIMER: tasks.parent_timer_fired,
+    task_limits.TIMER: tasks.slot_timer_fired,
     hash_feeds.TIMER: hash_feeds.timer_fired,
 }
 """By kind, the handler of a timer. It gets the deadline and the name, and cancels the timer."""

@@ -17,7 +17,7 @@ msgpack arrays.
     oq length, name, ticket       ->  locks.Request
     of space, key                 ->  hash_feeds.Feed
     og feed, number               ->  hash_feeds.Change
-    oT id                         ->  tasks.Task
+    oT id                         ->  task_records.Task
     oA id                         ->  the task's arguments
     oO id                         ->  its result, or its last error
     oL lane                       ->  a list of task_lanes.Level
@@ -30,8 +30,10 @@ msgpack arrays.
     oW profile, name              ->  (empty)            the profile has this task name
     oJ queue                      ->  the profiles that have this queue
     oK queue, key                 ->  the number of slots that limited tasks have taken
+    oP id                         ->  the ids of the task's parents
+    oE parent, database, child    ->  whether that edge is pending; see task_dependencies
     oN profile                    ->  how many of its leases serve each database
-    oD database, letter, name     ->  that database's rows T, A, O, L, R, Q, K, S and s; see task_namespaces
+    oD database, letter, name     ->  that database's rows T, A, O, L, R, Q, K, P, E, S and s; see task_namespaces
 
 Lease ids, revisions and tickets count up from 1 and are never reused.
 """
@@ -73,6 +75,8 @@ TASK_PROFILES: Final = ORDERED + b"V"
 TASK_PROFILE_NAMES: Final = ORDERED + b"W"
 TASK_QUEUE_PROFILES: Final = ORDERED + b"J"
 TASK_SLOTS: Final = ORDERED + b"K"
+TASK_PARENTS: Final = ORDERED + b"P"
+TASK_EDGES: Final = ORDERED + b"E"
 TASK_PROFILE_DATABASES: Final = ORDERED + b"N"
 TASK_DATABASES: Final = ORDERED + b"D"
 
@@ -82,7 +86,7 @@ HOME_TABLES_OF_VERSION_8: Final = (
     TASK_PROFILES, TASK_PROFILE_NAMES, TASK_QUEUE_PROFILES, TASK_SLOTS,
 )  # fmt: skip
 """Frozen, because the tables that a split drops enter the digest."""
-HOME_TABLES: Final = (*HOME_TABLES_OF_VERSION_8, TASK_PROFILE_DATABASES, TASK_DATABASES, HISTORY_GAP)
+HOME_TABLES: Final = (*HOME_TABLES_OF_VERSION_8, TASK_PROFILE_DATABASES, TASK_DATABASES, TASK_EDGES, HISTORY_GAP)
 """The rows that only the home group of a sharded cluster has: all but those that feeds use."""
 
 _Record = TypeVar("_Record")

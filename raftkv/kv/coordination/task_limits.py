@@ -1,9 +1,12 @@
-"""Limits on how many tasks with one key run at a time.
+"""Limits on how many tasks with one key run at a time, or start in a period.
 
 A limited task needs a *slot* of its key to be in its lane or to run. Without one it is still queued, but *waits* in a
 lane of the key, where no worker looks. So a claim never passes over tasks that may not start. A key belongs to a *scope*,
 which is the name of a queue, so applications that share a cluster cannot use up each other's slots. Tasks of any queue
 may count in that scope.
+
+From machine version 9, a task that is only queued gives up its slot to one of a higher rank. A task with a period
+leaves its slot taken for that long after each claim, whenever the attempt ends.
 
 Each namespace has its own slots. A task of the shared namespace may belong to any database, so it counts in all of them.
 """
@@ -14,13 +17,19 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftkv.kv.coordination import task_lanes, task_namespaces
+from raftkv.kv.coordination import task_lanes, task_namespaces, timers
 from raftkv.kv.coordination.rows import u64
-from raftkv.kv.coordination.task_namespaces import SHARED, Namespace
+from raftkv.kv.coordination.task_namespaces import SHARED, Namespace, with_code
+from raftkv.kv.coordination.timers import Clock
 from raftkv.kv.keyspace import Changes, Keyspace
 
 MAX_LIMIT: Final = 1_000
 """It also bounds how many waiting tasks one change admits. A machine rule."""
+
+TIMER: Final = b"s"
+"""It frees a slot. Its name is the namespace, the attempt's fence, the scope after its length, and the key."""
+
+_LAST_POSITION: Final = 1 << 63
 
 
 class Limit(Struct, array_like=True, gc=False):
@@ -55,6 +64,44 @@ def take(changes: Changes, namespace: Namespace, limit: Limit, difference: int) 
     """Change the number of slots in use. A key with none has no row."""
     count = _taken(changes, namespace, limit) + difference
     changes.put_row(_row(namespace, limit), u64(count) if count else None)
+
+
+def take_for(changes: Changes, namespace: Namespace, limit: Limit, per_ms: int, fence: int) -> None:
+    """Take a slot for the attempt `fence`, until `per_ms` have passed."""
+    take(changes, namespace, limit, 1)
+    name = b"%b%b%c%b%b" % (namespace.code, u64(fence), len(limit.scope), limit.scope, limit.key)
+    timers.schedule(changes, Clock.LOG, changes.clock_ms + per_ms, TIMER, name)
+
+
+def period_ended(changes: Changes, due_ms: int, name: bytes) -> tuple[Namespace, Limit]:
+    """Handle a timer: free its slot, and return the namespace, and a limit with the slot's scope and key."""
+    timers.cancel(changes, Clock.LOG, due_ms, TIMER, name)
+    namespace, limit = with_code(name[0]), Limit(name[10 : 10 + name[9]], name[10 + name[9] :], 0)
+    take(changes, namespace, limit, -1)
+    return namespace, limit
+
+
+def _holders(limit: Limit) -> bytes:
+    """The lane of the queued tasks that have a slot, newest first. The shared namespace has none."""
+    return b"\0h" + task_lanes.lane_of(limit.scope, limit.key)
+
+
+def add_holder(changes: Changes, namespace: Namespace, limit: Limit, rank: int, position: int, task_id: bytes) -> None:
+    """Record that the task at `position` of its own lane has a slot."""
+    if namespace is not SHARED:
+        task_lanes.push(changes, namespace, _holders(limit), rank, _LAST_POSITION - position, task_id)
+
+
+def remove_holder(changes: Changes, namespace: Namespace, limit: Limit, rank: int, position: int) -> None:
+    """Undo `add_holder`."""
+    if namespace is not SHARED:
+        task_lanes.remove(changes, namespace, _holders(limit), rank, _LAST_POSITION - position)
+
+
+def holder_below(keys: Keyspace, namespace: Namespace, limit: Limit, rank: int) -> bytes | None:
+    """The id of the queued task with a slot that would be claimed last, if its rank is below `rank`."""
+    lower = [level for level in task_lanes.levels(keys, namespace, _holders(limit)) if level.rank < rank]
+    return min(lower, key=lambda level: level.rank).first if lower else None
 
 
 def first_waiting(keys: Keyspace, namespace: Namespace, limit: Limit) -> bytes | None:

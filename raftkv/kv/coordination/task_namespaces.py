@@ -19,12 +19,16 @@ from raftkv.kv.databases import DATABASES
 from raftkv.kv.encoding import ORDERED
 from raftkv.kv.keyspace import Keyspace
 
+_SHARED_CODE: Final = 255
+
 
 class Namespace:
     """The prefixes of the rows of `database`, or with None of the shared namespace."""
 
     def __init__(self, database: int | None) -> None:
         self.database = database
+        self.code = bytes([_SHARED_CODE if database is None else database])
+        """Stands for it in the names of edges and timers."""
         start = ORDERED if database is None else rows.TASK_DATABASES + bytes([database])
 
         def own(table: bytes) -> bytes:
@@ -37,6 +41,8 @@ class Namespace:
         self.order = own(rows.TASK_ORDER)
         self.counts = own(rows.TASK_COUNTS)
         self.slots = own(rows.TASK_SLOTS)
+        self.parents = own(rows.TASK_PARENTS)
+        self.edges = own(rows.TASK_EDGES)
         self.schedules = own(rows.TASK_SCHEDULES)
         self.schedule_uses = own(rows.SCHEDULE_USES)
 
@@ -44,6 +50,11 @@ class Namespace:
 SHARED: Final = Namespace(None)
 OF_DATABASE: Final = tuple(Namespace(database) for database in range(DATABASES))
 ALL: Final = (SHARED, *OF_DATABASE)
+
+
+def with_code(code: int) -> Namespace:
+    """The namespace whose `code` is this byte."""
+    return SHARED if code == _SHARED_CODE else OF_DATABASE[code]
 
 
 def selected(keys: Keyspace) -> Namespace:

@@ -17,39 +17,40 @@ the crash limit without the tasks that ran beside it.
 
 A task belongs to the database that enqueued it (`task_namespaces`). A fence identifies its attempt in any database.
 
+A task with parents (`task_dependencies`) is scheduled until they have finished, and is then queued or failed.
+
 All numbers here are machine rules.
 """
 
 from __future__ import annotations
 
-import enum
 import heapq
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
-from typing import Annotated, Final
+from typing import Final, NamedTuple
 
-from msgspec import Meta, Struct, msgpack, structs
-
-from raftkv.errors import StateDamaged
-from raftkv.kv.coordination import leases, rows, task_lanes, task_limits, task_namespaces, task_profiles, timers
+from raftkv.kv.coordination import (
+    leases,
+    rows,
+    task_dependencies,
+    task_lanes,
+    task_limits,
+    task_namespaces,
+    task_profiles,
+    timers,
+)
 from raftkv.kv.coordination.rows import Table, counter, increment, prefix_end, signal, u64
 from raftkv.kv.coordination.task_limits import Limit
 from raftkv.kv.coordination.task_namespaces import OF_DATABASE, SHARED, Namespace
+from raftkv.kv.coordination.task_records import TABLE, Options, State, Task, find, indexed, store
 from raftkv.kv.coordination.timers import Clock
 from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
 
-MAX_NAME_BYTES: Final = 200
-"""For ids and for the names of queues, tasks and schedules. Their rows stay too short to be charged to the budget, so
-an attempt can still be failed after its writes have exhausted that."""
 MAX_PAYLOAD_BYTES: Final = 1 << 20
 """For arguments and for results."""
 MAX_ERROR_BYTES: Final = 16 << 10
-MAX_PRIORITY: Final = 100
-MAX_RETRIES: Final = 1_000_000
-MAX_DURATION_MS: Final = 10 * 365 * 86_400_000
-MIN_KEEP_MS: Final = 1_000
 MAX_BACKOFF_MS: Final = 600_000
 """The delay between retries stops doubling here."""
 CRASHES_SURVIVED: Final = 4
@@ -71,67 +72,19 @@ _NUMBERS: Final = b"task"
 _NEW, _INTERRUPTED, _SUSPECT, _RANKS = range(4)
 """The ranks within one priority. The highest is claimed first."""
 
-Name = Annotated[bytes, Meta(min_length=1, max_length=MAX_NAME_BYTES)]
-Duration = Annotated[int, Meta(ge=0, le=MAX_DURATION_MS)]
 
+class Conditions(NamedTuple):
+    """When a new task may start: after the tasks `after`, or else at the Unix time `at_ms`, or else after `delay_ms`.
+    The other fields are those of `Task`."""
 
-class State(enum.IntEnum):
-    """Where a task is in its life. From `DONE` on it is finished."""
-
-    SCHEDULED = 0
-    QUEUED = 1
-    RUNNING = 2
-    DONE = 3
-    FAILED = 4
-    CANCELLED = 5
-
-
-class Options(Struct, frozen=True, array_like=True, gc=False):
-    """What is fixed when a task is enqueued. The worker enforces `timeout_ms`, where 0 means none."""
-
-    queue: Name
-    name: Name
-    priority: Annotated[int, Meta(ge=-MAX_PRIORITY, le=MAX_PRIORITY)] = 0
-    retries: Annotated[int, Meta(ge=0, le=MAX_RETRIES)] = 0
-    backoff_ms: Duration = 500
-    timeout_ms: Duration = 0
-    keep_ms: Annotated[int, Meta(ge=MIN_KEEP_MS, le=MAX_DURATION_MS)] = 86_400_000
-
-
-class Task(Struct, array_like=True, gc=False):
-    """A task without its arguments and outcome. Times are on the log clock.
-
-    Attributes:
-        number: drawn when the task is enqueued or retried by hand; see `position`.
-        due_ms: when a scheduled task is queued, or a finished one is forgotten.
-        rank: its level in the lane while it is queued.
-        place: its position in the lane while it is queued, and its fence while it runs.
-        limit: see `task_limits`.
-        database: None in the shared namespace.
-    """
-
-    options: Options
-    number: int
-    created_ms: int
-    state: State = State.QUEUED
-    changed_ms: int = 0
-    due_ms: int = 0
-    rank: int = 0
-    place: int = 0
-    lease: int = 0
-    attempts: int = 0
-    failures: int = 0
-    crashes: int = 0
+    delay_ms: int = 0
+    at_ms: int = 0
     limit: Limit | None = None
-    database: int | None = None
-
-    @property
-    def namespace(self) -> Namespace:
-        """Where its rows are."""
-        return SHARED if self.database is None else OF_DATABASE[self.database]
+    per_ms: int = 0
+    after: Sequence[bytes] = ()
+    even_if_failed: bool = False
 
 
-TABLE: Final = Table(b"", Task)
 COUNTS: Final = Table(b"", list[int])
 """By queue, the number of tasks in each `State`."""
 
@@ -169,24 +122,9 @@ def finished_signal(task_id: bytes) -> bytes:
     return signal(b"task", task_id)
 
 
-def find(keys: Keyspace, task_id: bytes) -> Task | None:
-    """The task that the selected database has under this id, if any."""
-    for namespace in task_namespaces.visible(keys):
-        if (task := TABLE.get(keys, namespace.tasks + task_id)) is not None:
-            return task
-    return None
-
-
 def require(keys: Keyspace, task_id: bytes) -> Task:
     """As `find`, but fail the command with NOTASK if there is none."""
     return find(keys, task_id) or fail("no task has this id; finished tasks are kept for a limited time", "NOTASK")
-
-
-def _indexed(task: Task | None) -> Task:
-    """The task that a lane, a timer or a lease names."""
-    if task is None:
-        raise StateDamaged("the state refers to a task that it lacks; restart the node to rebuild its state")
-    return task
 
 
 def attempt(keys: Keyspace, task_id: bytes, fence: int) -> Task | None:
@@ -215,21 +153,21 @@ def held(keys: Keyspace, lease_id: int, after: int) -> Iterator[tuple[bytes, Tas
 
 def _attached(keys: Keyspace, name: bytes) -> tuple[bytes, Task]:
     """The id and the task of a lease's attachment."""
-    return name[8:], _indexed(attempt(keys, name[8:], int.from_bytes(name[:8])))
+    return name[8:], indexed(attempt(keys, name[8:], int.from_bytes(name[:8])))
 
 
 # Every change of state is `_leave`, which undoes what the old state set up, followed by `_enter`.
 
 
-def _store(changes: Changes, task_id: bytes, task: Task) -> None:
-    """A shared task has the row of machine version 3, or without a limit that of version 2, which have fewer fields."""
-    fields = task if task.database is not None else structs.astuple(task)[: -1 if task.limit else -2]
-    changes.put_ordered(task.namespace.tasks + task_id, msgpack.encode(fields))
+def _timer(task_id: bytes, task: Task) -> tuple[Clock, int, bytes, bytes]:
+    """The clock, the deadline, the kind and the name of the task's timer."""
+    kind, name = (SHARED_TIMER, task_id) if task.database is None else (TIMER, bytes([task.database]) + task_id)
+    return Clock.WALL if task.on_wall_clock else Clock.LOG, task.due_ms, kind, name
 
 
-def _timer(task_id: bytes, task: Task) -> tuple[bytes, bytes]:
-    """The kind and the name of the task's timer."""
-    return (SHARED_TIMER, task_id) if task.database is None else (TIMER, bytes([task.database]) + task_id)
+def _set_timer(changes: Changes, task_id: bytes, task: Task, due_ms: int) -> None:
+    task.due_ms = due_ms
+    timers.schedule(changes, *_timer(task_id, task))
 
 
 def _count(changes: Changes, task: Task, difference: int) -> None:
@@ -237,7 +175,8 @@ def _count(changes: Changes, task: Task, difference: int) -> None:
     by_state = COUNTS.get(changes, row) or [0] * len(State)
     by_state[task.state] += difference
     COUNTS.put(changes, row, by_state if any(by_state) else None)
-    if task.limit and not task.limit.waits and task.state in (State.QUEUED, State.RUNNING):
+    holds_slot = task.state is State.QUEUED or (task.state is State.RUNNING and not task.per_ms)
+    if task.limit and not task.limit.waits and holds_slot:
         task_limits.take(changes, task.namespace, task.limit, difference)
 
 
@@ -248,19 +187,22 @@ def _leave(changes: Changes, task_id: bytes, task: Task) -> None:
         task.limit.waits = False
     elif task.state is State.QUEUED:
         task_profiles.remove(changes, task.namespace, task.options.queue, task.options.name, task.rank, task.place)
+        if task.limit:
+            task_limits.remove_holder(changes, task.namespace, task.limit, task.rank, task.place)
     elif task.state is State.RUNNING:
         leases.detach(changes, task.lease, ATTACHMENT, u64(task.place) + task_id)
         if task.crashes >= SUSPECT_CRASHES:
             changes.put_row(rows.TASK_SUSPECTS + u64(task.lease), None)
-    else:
-        timers.cancel(changes, Clock.LOG, task.due_ms, *_timer(task_id, task))
+    elif task.due_ms:
+        timers.cancel(changes, *_timer(task_id, task))
     task.due_ms = task.rank = task.place = task.lease = 0
+    task.on_wall_clock = False
 
 
 def _enter(changes: Changes, task_id: bytes, task: Task, state: State) -> None:
     task.state, task.changed_ms = state, changes.clock_ms
     _count(changes, task, 1)
-    _store(changes, task_id, task)
+    store(changes, task_id, task)
     if task.limit:
         _admit(changes, task.namespace, task.limit)
 
@@ -277,8 +219,8 @@ def _admit(changes: Changes, changed: Namespace, limit: Limit) -> None:
 def _admit_in(changes: Changes, namespace: Namespace, limit: Limit) -> bool:
     """Admit the waiting tasks of one namespace, and return whether none is left."""
     while (task_id := task_limits.first_waiting(changes, namespace, limit)) is not None:
-        task = _indexed(TABLE.get(changes, namespace.tasks + task_id))
-        if task.limit is None or not task_limits.has_slot(changes, namespace, task.limit):
+        task = indexed(TABLE.get(changes, namespace.tasks + task_id))
+        if task.limit is None or not _make_room(changes, namespace, task.limit, task.rank):
             return False
         task_lanes.remove(changes, task.namespace, task_limits.lane_of(limit), task.rank, task.place)
         task_limits.take(changes, namespace, limit, 1)
@@ -286,13 +228,34 @@ def _admit_in(changes: Changes, namespace: Namespace, limit: Limit) -> bool:
         task_profiles.push(
             changes, task.namespace, task.options.queue, task.options.name, task.rank, task.place, task_id
         )
-        _store(changes, task_id, task)
+        task_limits.add_holder(changes, namespace, limit, task.rank, task.place, task_id)
+        store(changes, task_id, task)
+    return True
+
+
+def _make_room(changes: Changes, namespace: Namespace, limit: Limit, rank: int) -> bool:
+    """Return whether a task of `rank` can have a slot, after taking those of queued tasks of lower ranks if needed."""
+    while not task_limits.has_slot(changes, namespace, limit):
+        if (task_id := task_limits.holder_below(changes, namespace, limit, rank)) is None:
+            return False
+        holder = indexed(TABLE.get(changes, namespace.tasks + task_id))
+        its_rank = holder.rank
+        _leave(changes, task_id, holder)
+        holder.rank, holder.place = its_rank, holder.number
+        _join_lane(changes, task_id, holder)
+        _count(changes, holder, 1)
+        store(changes, task_id, holder)
     return True
 
 
 def _queue(changes: Changes, task_id: bytes, task: Task, rank: int = _NEW) -> None:
     task.rank = task.options.priority * _RANKS + (_SUSPECT if task.crashes >= SUSPECT_CRASHES else rank)
     task.place = increment(changes, _NUMBERS)
+    _join_lane(changes, task_id, task)
+    _enter(changes, task_id, task, State.QUEUED)
+
+
+def _join_lane(changes: Changes, task_id: bytes, task: Task) -> None:
     if task.limit:
         task.limit.waits = True
         task_lanes.push(changes, task.namespace, task_limits.lane_of(task.limit), task.rank, task.place, task_id)
@@ -300,35 +263,79 @@ def _queue(changes: Changes, task_id: bytes, task: Task, rank: int = _NEW) -> No
         task_profiles.push(
             changes, task.namespace, task.options.queue, task.options.name, task.rank, task.place, task_id
         )
-    _enter(changes, task_id, task, State.QUEUED)
 
 
 def _schedule(changes: Changes, task_id: bytes, task: Task, due_ms: int) -> None:
     if due_ms <= changes.clock_ms:
         _queue(changes, task_id, task)
         return
-    task.due_ms = due_ms
-    timers.schedule(changes, Clock.LOG, due_ms, *_timer(task_id, task))
+    _set_timer(changes, task_id, task, due_ms)
     _enter(changes, task_id, task, State.SCHEDULED)
 
 
+def _schedule_at(changes: Changes, task_id: bytes, task: Task, wall_ms: int) -> None:
+    due_ms = changes.to_log_time(wall_ms)
+    if due_ms <= changes.clock_ms or not changes.rules.tasks_follow_wall_clock:
+        _schedule(changes, task_id, task, due_ms)
+        return
+    task.on_wall_clock = True
+    _set_timer(changes, task_id, task, wall_ms)
+    _enter(changes, task_id, task, State.SCHEDULED)
+
+
+def _decide(changes: Changes, task_id: bytes, task: Task) -> None:
+    """Have a task wait, fail or be queued, by the present states of its parents."""
+    error = task_dependencies.review(changes, task_id, task)
+    if task.waiting_for:
+        _enter(changes, task_id, task, State.SCHEDULED)
+    elif error is None:
+        _queue(changes, task_id, task)
+    else:
+        changes.put_row(task.namespace.outcomes + task_id, error)
+        _finish(changes, task_id, task, State.FAILED)
+
+
 def _finish(changes: Changes, task_id: bytes, task: Task, state: State) -> None:
-    task.due_ms = changes.clock_ms + task.options.keep_ms
-    timers.schedule(changes, Clock.LOG, task.due_ms, *_timer(task_id, task))
+    _set_timer(changes, task_id, task, changes.clock_ms + task.options.keep_ms)
+    task_dependencies.notify_children(changes, task_id, task)
     changes.pushed[finished_signal(task_id)] = None
     _enter(changes, task_id, task, state)
 
 
-def enqueue(
-    changes: Changes, task_id: bytes, options: Options, payload: bytes, due_ms: int, limit: Limit | None = None
-) -> bool:
-    """Add a task that may run from `due_ms` on. Returns False, and does nothing, if the id is in use."""
+def _release_parents(changes: Changes, task_id: bytes, task: Task) -> None:
+    """Remove the task's edges. A parent that only they have kept is forgotten by a timer, so a chain needs no recursion."""
+    for parent_id, parent in task_dependencies.unlink(changes, task_id, task):
+        if parent.state >= State.DONE and not (parent.due_ms or parent.children):
+            _set_timer(changes, parent_id, parent, changes.clock_ms + 1)
+        store(changes, parent_id, parent)
+
+
+def _expire(changes: Changes, task_id: bytes, task: Task) -> None:
+    """Forget a task that has left its state. With children it stays finished instead, without a timer."""
+    if task.children:
+        _count(changes, task, 1)
+        store(changes, task_id, task)
+        return
+    _release_parents(changes, task_id, task)
+    for prefix in (task.namespace.tasks, task.namespace.arguments, task.namespace.outcomes):
+        changes.put_row(prefix + task_id, None)
+
+
+def enqueue(changes: Changes, task_id: bytes, options: Options, payload: bytes, conditions: Conditions) -> bool:
+    """Add a task. Returns False, and does nothing, if the id is in use."""
     if find(changes, task_id) is not None:
         return False
     namespace = task_namespaces.selected(changes)
     changes.put_row(namespace.arguments + task_id, payload)
-    task = Task(options, increment(changes, _NUMBERS), changes.clock_ms, limit=limit, database=namespace.database)
-    _schedule(changes, task_id, task, due_ms)
+    task = Task(options, increment(changes, _NUMBERS), changes.clock_ms, database=namespace.database)
+    task.limit, task.per_ms, task.even_if_failed = conditions.limit, conditions.per_ms, conditions.even_if_failed
+    if conditions.after:
+        task_dependencies.link(changes, task_id, task, conditions.after)
+        _decide(changes, task_id, task)
+    elif conditions.at_ms:
+        _schedule_at(changes, task_id, task, conditions.at_ms)
+    else:
+        _schedule(changes, task_id, task, changes.clock_ms + conditions.delay_ms)
     return True
 
 
@@ -373,7 +380,7 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
             break
         changes.budget.work(len(heads))
         _, _, task_id, (namespace, lane) = min(heads)
-        task = _indexed(TABLE.get(changes, namespace.tasks + task_id))
+        task = indexed(TABLE.get(changes, namespace.tasks + task_id))
         _leave(changes, task_id, task)
         waiting[namespace, lane] = task_lanes.levels(changes, namespace, lane)
         task.place, task.lease = increment(changes, _NUMBERS), lease_id
@@ -382,6 +389,8 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
         if task.crashes >= SUSPECT_CRASHES:
             has_suspect = True
             changes.put_row(suspects, b"")
+        if task.limit and task.per_ms:
+            task_limits.take_for(changes, namespace, task.limit, task.per_ms, task.place)
         _enter(changes, task_id, task, State.RUNNING)
         payload = arguments(changes, task_id, task)
         size += len(payload)
@@ -393,6 +402,8 @@ def complete(changes: Changes, task_id: bytes, task: Task, result: bytes) -> Non
     """End the attempt of a running task with its result."""
     _leave(changes, task_id, task)
     changes.put_row(task.namespace.outcomes + task_id, result)
+    task_dependencies.charge(changes, task.parents)
+    _release_parents(changes, task_id, task)
     _finish(changes, task_id, task, State.DONE)
 
 
@@ -445,12 +456,19 @@ def postpone(changes: Changes, task_id: bytes, task: Task, reason: bytes) -> Non
 
 
 def delete(changes: Changes, task_id: bytes, state: State) -> bool:
-    """Forget a task now, if it is in `state`. Returns whether it was."""
+    """Forget a task now, if it is in `state`. Returns whether it was.
+
+    A parent is cancelled if it is unfinished, and stays for its children. Deleting it again returns False.
+    """
     task = find(changes, task_id)
-    if task is None or task.state is not state:
+    if task is None or task.state is not state or (state >= State.DONE and not task.due_ms):
         return False
+    task_dependencies.charge(changes, task.parents)
     _leave(changes, task_id, task)
-    _forget(changes, task.namespace, task_id)
+    if task.children and state < State.DONE:
+        _finish(changes, task_id, task, State.CANCELLED)
+        _leave(changes, task_id, task)
+    _expire(changes, task_id, task)
     changes.pushed[finished_signal(task_id)] = None
     if task.limit:
         _admit(changes, task.namespace, task.limit)
@@ -468,13 +486,18 @@ def cancel(changes: Changes, task_id: bytes) -> bool:
 
 
 def retry(changes: Changes, task_id: bytes) -> bool:
-    """Queue a failed, cancelled or scheduled task now, with all its retries. Returns False in any other state."""
+    """Queue a failed, cancelled or scheduled task now, with all its retries. Returns False in any other state.
+
+    A task with parents is decided again instead, and returns False while it waits for them.
+    """
     task = require(changes, task_id)
-    if task.state not in (State.FAILED, State.CANCELLED, State.SCHEDULED):
+    if task.state not in (State.FAILED, State.CANCELLED, State.SCHEDULED) or task.awaits_parents:
         return False
+    task_dependencies.charge(changes, task.parents)
     _leave(changes, task_id, task)
     task.number, task.failures, task.crashes = increment(changes, _NUMBERS), 0, 0
-    _queue(changes, task_id, task)
+    task_dependencies.notify_children(changes, task_id, task)
+    _decide(changes, task_id, task)
     return True
 
 
@@ -495,14 +518,24 @@ def shared_timer_fired(changes: Changes, due_ms: int, task_id: bytes) -> None:
 
 
 def _time_is_up(changes: Changes, namespace: Namespace, task_id: bytes) -> None:
-    task = _indexed(TABLE.get(changes, namespace.tasks + task_id))
+    task = indexed(TABLE.get(changes, namespace.tasks + task_id))
     _leave(changes, task_id, task)
     if task.state is State.SCHEDULED:
         _queue(changes, task_id, task)
     else:
-        _forget(changes, task.namespace, task_id)
+        _expire(changes, task_id, task)
 
 
-def _forget(changes: Changes, namespace: Namespace, task_id: bytes) -> None:
-    for prefix in (namespace.tasks, namespace.arguments, namespace.outcomes):
-        changes.put_row(prefix + task_id, None)
+def parent_timer_fired(changes: Changes, due_ms: int, name: bytes) -> None:
+    """Update some children of a task that has finished or was retried, and decide those that wait no longer."""
+    for task_id, task in task_dependencies.updated_children(changes, due_ms, name):
+        if task.awaits_parents and not task.waiting_for:
+            _leave(changes, task_id, task)
+            _decide(changes, task_id, task)
+        else:
+            store(changes, task_id, task)
+
+
+def slot_timer_fired(changes: Changes, due_ms: int, name: bytes) -> None:
+    """Pass on the slot of an attempt that was claimed one period ago."""
+    _admit(changes, *task_limits.period_ended(changes, due_ms, name))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import pairwise
 from typing import Any, Final, cast
 
 from msgspec import structs
@@ -29,6 +30,9 @@ MAX_INLINE_STEPS: Final = 20_000
 _MATCHING_SHIFT: Final = 11
 """Matching costs one more step per 2**11 of the product of the lengths."""
 
+_STEPS_PER_ID_BYTE: Final = 4
+"""A task's parents are all in one argument, and each is looked up."""
+
 PENDING: Final = Failure("CLUSTERDOWN", "the permissions are being checked")
 """Not a reply: the connection is dispatched again when the check has ended."""
 
@@ -36,7 +40,12 @@ PENDING: Final = Failure("CLUSTERDOWN", "the permissions are being checked")
 def steps_to_check(user: User, request: Sequence[bytes]) -> int:
     """Estimate the time that `denial` takes."""
     patterns, pattern_bytes = _patterns_of(user)
-    return len(request) * (2 + patterns) + (sum(map(len, request)) * pattern_bytes >> _MATCHING_SHIFT)
+    size = sum(map(len, request))
+    steps = len(request) * (2 + patterns) + (size * pattern_bytes >> _MATCHING_SHIFT)
+    if steps <= MAX_INLINE_STEPS < size * _STEPS_PER_ID_BYTE:
+        lists = (ids for word, ids in pairwise(request) if len(word) == len(b"AFTER") and word.upper() == b"AFTER")
+        steps += _STEPS_PER_ID_BYTE * sum(map(len, lists))
+    return steps
 
 
 @lru_cache(maxsize=1024)

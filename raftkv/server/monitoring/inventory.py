@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.kv.command import Read
-from raftkv.kv.coordination import locks, task_namespaces, tasks
+from raftkv.kv.coordination import locks, task_namespaces, task_records, tasks
 from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.keyspace import Keyspace
@@ -37,7 +37,7 @@ MAX_WAIT_SECONDS: Final = 0.5
 KEYS_REST_FACTOR: Final = 50
 """Counting visits every key, so an open live page may spend only 2% of the node's time on it."""
 
-TASK_STATES: Final = tuple(state.name.lower() for state in tasks.State)
+TASK_STATES: Final = tuple(state.name.lower() for state in task_records.State)
 
 _LOCKS: Final = Table(LOCKS, locks.Lock)
 

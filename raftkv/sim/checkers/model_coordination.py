@@ -13,11 +13,14 @@ those when they learn them, which is before they can use them.
 - An attempt commits only while its lease lives, with all its writes or none, and a task commits once.
 - From machine version 9, a task belongs to its database. Earlier ones are seen by all.
 - No more limited tasks of a database run than their limit, which is the same for all of them.
+- No more tasks with a period are claimed within it than their limit. They too share one limit in each database.
+- A task is claimed only after its parents have finished, and never if one is unknown, or has failed and it minds that.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
 """
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -37,8 +40,9 @@ from raftkv.kv.commands.schedules import DeclareSchedules
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.task_completion import CompleteTask
+from raftkv.kv.commands.task_enqueue import EnqueueTask
 from raftkv.kv.commands.task_profiles import BlockingTake, ServeTasks
-from raftkv.kv.commands.tasks import BlockingClaim, EnqueueTask, FailTask, FailTaskWithDelay, HeldTasks, PostponeTask
+from raftkv.kv.commands.tasks import BlockingClaim, FailTask, FailTaskWithDelay, HeldTasks, PostponeTask
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.fingerprint import READ_CONFLICT, fingerprint
@@ -116,6 +120,16 @@ class Task:
     arguments: bytes = b""
     database: int | None = None
     """None if all databases share it."""
+    per_ms: int = 0
+    parents: list[Task] = field(default_factory=list, repr=False)
+    fails: bool = False
+    """Whether it must fail because of its parents. No task fails otherwise."""
+
+    def has_finished(self, index: int) -> bool:
+        """Whether it may have finished by the log index `index`."""
+        if self.fails:
+            return all(parent.has_finished(index) for parent in self.parents)
+        return self.done is not None and self.done <= index
 
 
 @dataclass
@@ -171,6 +185,10 @@ class CoordinationModel:
         self._hits = hits
         self._queues: dict[bytes, list[LockRequest]] = {}
         """By lock, all requests that were ever made, in order."""
+        self._last_claims: dict[int, tuple[int, int]] = {}
+        """By lease, the index and the time of its last claim."""
+        self._starts_ms: dict[int, list[int]] = {}
+        """By database, when the tasks with a period were claimed."""
         self._expected: dict[tuple[bytes, int], _Expected] = {}
         self._index = self._term = self._served_ms = self._clock_ms = 0
         self._rules = RULES[FIRST_VERSION]
@@ -200,6 +218,8 @@ class CoordinationModel:
         if isinstance(command, RenewLeases):
             for lease in filter(None, map(self.leases.get, command.ids)):
                 lease.deadline_ms, lease.renewed_term = self._served_ms + lease.ttl_ms, self._term
+        elif isinstance(command, BlockingClaim | BlockingTake):
+            self._last_claims[command.claim.lease] = self._index, self._clock_ms
 
     def apply(self, once: Once, others: Apply) -> None:
         """Apply the next command of a session."""
@@ -258,12 +278,19 @@ class CoordinationModel:
     def _enqueue(self, command: EnqueueTask, database: int) -> int:
         if (command.id, None) in self.tasks:
             return 0
-        limit, owner = command.limit(), database if self._rules.separates_tasks else None
+        given, owner = command.conditions(), database if self._rules.separates_tasks else None
         if any((command.id, other) in self.tasks for other in range(DATABASES)):
             self._hits["task-database"] += 1
-        self.tasks[command.id, owner] = Task(
-            limit=limit.most if limit else 0, arguments=command.arguments, database=owner
-        )
+        task = Task(limit=given.limit.most if given.limit else 0, arguments=command.arguments, database=owner)
+        task.per_ms = given.per_ms
+        if all((each, owner) in self.tasks for each in given.after):
+            task.parents = [self.tasks[each, owner] for each in given.after]
+            task.fails = not given.even_if_failed and any(parent.fails for parent in task.parents)
+        else:
+            task.fails = True
+        if not all(parent.has_finished(self._index) for parent in task.parents):
+            self._hits["task-parents"] += 1
+        self.tasks[command.id, owner] = task
         return 1
 
     def task(self, task_id: bytes, database: int) -> Task:
@@ -389,9 +416,13 @@ class CoordinationModel:
             return _Expected("stale fence", "TASKLOST")
         if task.done is not None or sum(lease in self.leases for lease in task.attempts.values()) > 1:
             raise Violation("task commits once", f"{command.id!r} has a second attempt at entry {self._index}: {task}")
-        rivals = (each for each in self.tasks.values() if each.limit and each.database in (None, task.database))
+        rivals = (
+            each
+            for each in self.tasks.values()
+            if each.limit and not each.per_ms and each.database in (None, task.database)
+        )
         running = [each for each in rivals if self.leases.keys() & each.attempts.values()]
-        if len(running) > task.limit > 0:
+        if len(running) > task.limit > 0 and not task.per_ms:
             raise Violation("task limit", f"too many limited tasks run at entry {self._index}: {running}")
         task.attempts[command.fence] = 0
         if isinstance(command, PostponeTask):
@@ -467,6 +498,19 @@ class CoordinationModel:
             self._hits["task-shared"] += 1
         if task.attempts.setdefault(fence, lease_id) != lease_id:
             raise Violation("stale fence", f"fence {fence} of {task_id!r} is given out again")
+
+    def check_start(self, task_id: bytes, lease_id: int, database: int) -> None:
+        """Check that the last claim of the lease was allowed to start the task."""
+        task, (index, clock_ms) = self.task(task_id, database), self._last_claims[lease_id]
+        if task.fails or not all(parent.has_finished(index) for parent in task.parents):
+            raise Violation("task parents", f"entry {index} starts {task_id!r}, whose parents are {task.parents}")
+        if task.per_ms:
+            insort(starts_ms := self._starts_ms.setdefault(database, []), clock_ms)
+            spans_ms = [last - first for first, last in zip(starts_ms, starts_ms[task.limit :], strict=False)]
+            if spans_ms and min(spans_ms) < task.per_ms:
+                raise Violation("task rate", f"tasks with a period of {task.per_ms} ms started at {starts_ms}")
+            if spans_ms and spans_ms[-1] < 2 * task.per_ms:
+                self._hits["task-rate"] += 1
 
     def events_after(self, revision: int, prefix: bytes) -> list[Event]:
         """Return the events that a watch on `prefix` with the cursor `revision` has yet to deliver."""

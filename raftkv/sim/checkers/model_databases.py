@@ -9,7 +9,7 @@ from msgspec import structs
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.generic import Delete
 from raftkv.kv.commands.in_database import BlockingIn, ReadIn, WriteIn
-from raftkv.kv.commands.tasks import EnqueueTask
+from raftkv.kv.commands.task_enqueue import EnqueueTask
 
 
 def qualified(key: bytes, database: int) -> bytes:

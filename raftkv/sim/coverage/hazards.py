@@ -281,6 +281,8 @@ _TABLE: Final = (
     (250, "task-database", "databases share a task", "two databases have tasks with one id"),
     (251, "task-shared", "upgrade strands a task", "a task from before machine version 9 is claimed after it"),
     (252, "compaction-bound", "purge hides a change from a watch", "changes follow the bounds of a compaction"),
+    (253, "task-parents", "task passes its parent", "a task is enqueued while one of its parents is unfinished"),
+    (254, "task-rate", "tasks start too often", "a task with a period is claimed soon after its slot was freed"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

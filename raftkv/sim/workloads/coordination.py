@@ -5,7 +5,7 @@ checks what must eventually happen:
 
 - No node keeps a client parked once it has applied what the client waits for, whether from the log or a snapshot.
 - Once the cluster has recovered, abandoned leases end although no client sends anything.
-- Every task commits, the counters that tasks raise add up to their number, and every watcher receives the last event.
+- Every task commits or fails with its parents, the counters that tasks raise add up to their number, and every watcher receives the last event.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Final
 
 from raftkv.kv.commands.leases import LeaseTtl
 from raftkv.kv.commands.registry import RegistryRange
+from raftkv.kv.commands.table import parse_request
 from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.env.clock import Schedule
@@ -68,6 +69,7 @@ class Coordination:
             **self._consumers,
             **{f"holder{number}": programs.holder for number in range(HOLDERS)},
             "producer": programs.producer,
+            "planner": programs.planner,
             "scheduler": programs.scheduler,
             "publisher": programs.publisher,
             "purger": programs.purger,
@@ -170,7 +172,7 @@ class Coordination:
         self._await("leases end", _EXPIRY_TIMEOUT_MS, lambda: list(self._model.leases.values()))
 
     def _unfinished_tasks(self) -> list[tuple[bytes, int | None]]:
-        return [name for name, task in self._model.tasks.items() if task.done is None]
+        return [name for name, task in self._model.tasks.items() if task.done is None and not task.fails]
 
     def _undelivered(self) -> list[bytes]:
         return [prefix for prefix, since in self._programs.cursors.items() if self._model.events_after(since, prefix)]
@@ -186,8 +188,9 @@ class Coordination:
         """Compare the converged `nodes` with the model, and the counters with the number of tasks."""
         model = self._model
         counters = (self._checker.model.string(qualified(TASK_COUNTER, each)) for each in TASK_DATABASES)
-        count, done = sum(int(counter or 0) for counter in counters), len(model.tasks)
-        if count != done - len(self._unfinished_tasks()):
+        count = sum(int(counter or 0) for counter in counters)
+        done = sum(task.done is not None for task in model.tasks.values())
+        if count != done:
             raise Violation("task commits once", f"{done} tasks have raised the counter to {count}")
         registry = [model.revision, 0, [entry for _, entry in sorted(model.keys.items())]]
         for node in nodes:
@@ -197,6 +200,10 @@ class Coordination:
                 raise Violation("leases end", f"{node.name} has the leases {alive}; the log says {list(model.leases)}")
             if (found := machine.read(RegistryRange(b"", b""))) != registry:
                 raise Violation("final state", f"the registry is {found!r} at {node.name}; the log says {registry}")
+            for task_id in (name for (name, _), task in model.tasks.items() if task.fails):
+                show = parse_request([b"RAFTKV.TASK.SHOW", task_id], database=TASK_DATABASES[-1])
+                if not isinstance(found := machine.read(show), dict) or found[b"state"] != b"failed":
+                    raise Violation("task parents", f"{task_id!r} has not failed at {node.name}: {found!r}")
 
 
 def _is_parked(node: SimNode, connection: int) -> bool:

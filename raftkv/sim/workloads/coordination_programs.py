@@ -12,6 +12,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
+from msgspec import json
+
+from raftkv.kv.coordination.task_records import MAX_DURATION_MS
 from raftkv.kv.fingerprint import fingerprint
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, CoordinationModel
@@ -100,6 +103,8 @@ class Programs:
         """By prefix, the revision up to which its watcher has received the events."""
         self.dict_cursor = 0
         """The position of the dict's watcher; 0 until it has tracked the dict."""
+        self._planned: list[str] = []
+        """The ids of the planner's last tasks."""
         self._model = model
         self._now_us = now_us
         self._rng = rng
@@ -293,6 +298,24 @@ class Programs:
                 if rng.random() < 0.2:
                     yield from self._wait_for_task(task_id, session.database)
 
+    def planner(self, spawn: Spawn) -> Program[None]:
+        """Enqueue tasks with a rate limit, and tasks that follow recent ones or an unknown one.
+
+        They are kept so long that no jump of the clocks makes a parent unknown.
+        """
+        session, rng = self._session(TASK_DATABASES[-1]), self._rng
+        while True:
+            yield 6 * self._think()
+            task_id, options = f"task{next(self._numbers)}", f" KEEP {MAX_DURATION_MS} PRIORITY {rng.randint(0, 1)}"
+            parents = rng.sample(self._planned, rng.randint(0, len(self._planned)))
+            parents += ["unknown"] if rng.random() < 0.08 else []
+            if not parents or rng.random() < 0.4:
+                options += " LIMIT 2 PER 900 KEY rate"
+            if parents:
+                options += f" AFTER {json.encode(parents).decode()}{rng.choice(('', ' EVENIFFAILED'))}"
+            yield from session.write(_words(_ENQUEUE.format(task_id, session.database) + options))
+            self._planned = [*self._planned[-2:], task_id]
+
     def scheduler(self, spawn: Spawn) -> Program[None]:
         """Declare either of two schedules, as in a deployment, and fire times that may have been fired before."""
         session, rng = self._session(), self._rng
@@ -329,6 +352,8 @@ class Programs:
                 raise Violation("leases", f"a claim under lease {lease} is answered {reply!r}")
             for task_id, fence, _, _, arguments, *_ in reply:
                 self._model.claimed(task_id, arguments, fence, lease, database)
+                if not uncertain:
+                    self._model.check_start(task_id, lease, database)
             for task_id, fence, *_ in reply:
                 first = min(self._model.task(task_id, database).attempts)
                 if first < fence and self._rng.random() < 0.3:  # a report of an earlier attempt arrives late

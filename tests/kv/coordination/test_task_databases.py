@@ -2,37 +2,11 @@
 
 import pytest
 
-from raftkv.kv.commands.table import parse_request
 from raftkv.kv.coordination import rows
 from raftkv.kv.coordination.schedules import REMOVED_AFTER_MS
 from raftkv.kv.replies import NO_ARRAY
-from tests.kv.coordination.steps import claim, enqueue, serve
-from tests.kv.driver import Driver, arguments, rows_of
-
-
-class Database:
-    """A client of `driver` that has selected the database `number`."""
-
-    def __init__(self, driver, number):
-        self.driver, self.number = driver, number
-
-    def run(self, request):
-        return self.driver.write(parse_request(arguments(request), database=self.number))[0]
-
-    def state(self, task_id):
-        return (self.run(f"RAFTKV.TASK.SHOW {task_id}") or {}).get(b"state")
-
-    def ids(self):
-        return [task[b"id"] for task in self.run("RAFTKV.TASK.LIST")[1]]
-
-    def queued(self):
-        return self.run("RAFTKV.TASK.COUNTS")[b"q"][b"queued"]
-
-    def fire(self, schedule, at_ms, options=""):
-        return self.run(f"RAFTKV.TASK.ENQUEUE {schedule}{at_ms} q f x AT {at_ms} CRON {schedule} KEEP 1000 {options}")
-
-    def declare(self, schedule):
-        return self.run([b"RAFTKV.TASK.DECLARE", b"", b"q", b"f", schedule.encode()])[1]
+from tests.kv.coordination.steps import Database, claim, enqueue, serve
+from tests.kv.driver import Driver, rows_of
 
 
 def databases(version=9):

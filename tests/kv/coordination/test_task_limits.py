@@ -1,11 +1,13 @@
-"""Limits on the running tasks of one key."""
+"""Limits on the running tasks of one key, and on how many start in a period."""
 
-from tests.kv.coordination.steps import claim, enqueue
+import pytest
+
+from tests.kv.coordination.steps import claim, enqueue, serve, state_of, task_rows
 from tests.kv.driver import Driver
 
 
-def with_leases():
-    driver = Driver()
+def with_leases(**options):
+    driver = Driver(**options)
     driver.write("RAFTKV.LEASE.GRANT 100000000", "RAFTKV.LEASE.GRANT 100000000")
     return driver
 
@@ -17,12 +19,12 @@ def test_no_more_tasks_of_a_key_run_than_its_limit():
         ("a", "LIMIT 2"),
         ("b", "LIMIT 2"),
         ("c", "LIMIT 2"),
-        ("urgent", "LIMIT 2 PRIORITY 1"),
         ("other", "LIMIT 1 KEY k"),
         ("free", ""),
     ]:
         enqueue(driver, task_id, options)
     fences = claim(driver)
+    enqueue(driver, "urgent", "LIMIT 2 PRIORITY 1")
     assert ([*fences], claim(driver, lease=2)) == (["a", "b", "other", "free"], {})
     driver.run(f"RAFTKV.TASK.COMPLETE a {fences['a']} r")
     assert [*claim(driver, lease=2)] == ["urgent"]
@@ -46,3 +48,59 @@ def test_a_limit_covers_the_queues_of_its_scope():
     assert [each[0] for each in driver.run("RAFTKV.TASK.CLAIM 1 9 1 mail f")] == [b"c"]
     driver.run("RAFTKV.TASK.CANCEL a")
     assert [each[0] for each in driver.run("RAFTKV.TASK.CLAIM 1 9 1 mail f")] == [b"b"]
+
+
+def test_an_urgent_task_takes_the_slot_of_the_queued_task_that_would_start_last():
+    """That one is next in line again. A task of the same priority takes no slot."""
+    driver = with_leases()
+    for task_id, priority in [("a", -1), ("middle", 0), ("b", -1), ("c", -1), ("urgent", 100)]:
+        enqueue(driver, task_id, f"LIMIT 3 PRIORITY {priority}")
+    enqueue(driver, "free", "PRIORITY 1")
+    fences = claim(driver)
+    assert [*fences] == ["urgent", "free", "middle", "a"]
+    driver.run(f"RAFTKV.TASK.COMPLETE urgent {fences['urgent']} r")
+    assert [*claim(driver)] == ["b"]
+
+
+def test_an_urgent_task_with_a_lower_limit_takes_several_slots():
+    driver = with_leases()
+    for task_id, options in [("a", "LIMIT 2"), ("b", "LIMIT 2"), ("urgent", "LIMIT 1 PRIORITY 1")]:
+        enqueue(driver, task_id, options)
+    assert [*claim(driver, count=1)] == ["urgent"]
+    assert [*claim(driver)] == ["a"]
+
+
+@pytest.mark.parametrize("version", [8, 9])
+def test_a_task_from_before_version_9_keeps_its_slot(version):
+    driver = with_leases(version=8)
+    enqueue(driver, "old", "LIMIT 1")
+    driver.version = version
+    enqueue(driver, "urgent", "LIMIT 1 PRIORITY 1")
+    assert [*claim(driver)] == ["old"]
+
+
+def test_a_slot_with_a_period_is_free_that_long_after_the_claim():
+    """Neither earlier because the attempt has ended, nor later because it has not. A retry needs a slot too."""
+    driver = with_leases()
+    for task_id in "abc":
+        enqueue(driver, task_id, "LIMIT 2 PER 1000 RETRIES 1 BACKOFF 0 KEEP 1000")
+    serve(driver, 5000)  # the time in the queue does not count
+    first = claim(driver, count=1)
+    serve(driver, 300)
+    assert [*first, *claim(driver)] == ["a", "b"]
+    assert driver.run(f"RAFTKV.TASK.FAIL a {first['a']} e") == b"queued"
+    for wait_ms, expected in [(699, []), (1, ["c"]), (299, []), (1, ["a"])]:
+        serve(driver, wait_ms)
+        assert [*claim(driver)] == expected
+    assert [state_of(driver, each) for each in "abc"] == ["running"] * 3
+    driver.write(*(f"RAFTKV.TASK.CANCEL {each}" for each in "abc"))
+    serve(driver, 1000)
+    assert task_rows(driver) == []
+
+
+def test_a_task_that_is_cancelled_before_its_claim_uses_no_allowance():
+    driver = with_leases()
+    for task_id in "ab":
+        enqueue(driver, task_id, "LIMIT 1 PER 1000")
+    driver.run("RAFTKV.TASK.CANCEL a")
+    assert [*claim(driver)] == ["b"]

@@ -22,7 +22,7 @@ SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500
     ("swarm", "hazards"),
     [
         (QUIET, {"lease-lasts-ttl", "stale-token", "fair-lock", "stale-fence", "task-requeued", "task-atomic"}),
-        (QUIET, {"changed-read", "task-rerun", "task-database", "compaction-bound"}),
+        (QUIET, {"changed-read", "task-rerun", "task-database", "compaction-bound", "task-parents", "task-rate"}),
         (FAILOVERS, {"lease-ends", "watch-no-gap"}),
         (SNAPSHOTS, {"wake-after-snapshot"}),
         (UPGRADE, {"task-shared"}),
