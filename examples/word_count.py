@@ -1,4 +1,4 @@
-"""A task pipeline: one task fans out to a task per file, and the last of those to finish starts the report.
+"""A task pipeline: one task fans out to a task per file, and to a report that runs after all of them.
 
 Start a cluster and any number of workers, then submit some files. Kill workers at will: no word is counted twice::
 
@@ -22,10 +22,10 @@ tasks = raftkv.Tasks(client, queue="word-count")
 
 
 @tasks.task(retries=3)
-def split(job: raftkv.Job, paths: list[str]) -> list[str]:
-    """Start a task for each file, and return their ids. They are enqueued together with the result."""
-    job.writes.set(f"{job.id}:files", len(paths))
-    return [count.enqueue(job.id, path).id for path in paths]
+def split(job: raftkv.Job, paths: list[str]) -> str:
+    """Enqueue a task for each file and the report, together with the result. Return the report's id."""
+    counts = [count.enqueue(job.id, path) for path in paths]
+    return report.options(after=counts).enqueue(job.id).id
 
 
 @tasks.task(retries=3, timeout=60)
@@ -33,32 +33,20 @@ def count(job: raftkv.Job, run: str, path: str) -> None:
     """Add the words of one file to the totals. The increments commit once, however often this runs."""
     for word, times in Counter(re.findall(r"\w+", Path(path).read_text(encoding="utf-8").lower())).items():
         job.writes.add("ZINCRBY", f"{run}:words", times, word)
-    job.writes.decr(f"{run}:files")
-    join.enqueue(run)
 
 
 @tasks.task(retries=3)
-def join(run: str) -> None:
-    """Start the report once all files are counted. Several calls may see that, but the id admits one report."""
-    if client.get(f"{run}:files") == "0":
-        report.options(id=f"{run}:report").enqueue(run)
-
-
-@tasks.task(retries=3)
-def report(job: raftkv.Job, run: str) -> None:
-    """Publish the ten most frequent words, and delete the totals."""
+def report(job: raftkv.Job, run: str) -> str:
+    """Return the ten most frequent words, and delete the totals."""
     top = client.execute("ZRANGE", f"{run}:words", 0, 9, "REV", "WITHSCORES")
-    job.writes.rpush(f"{run}:report", "\n".join(f"{times:.0f} {word}" for word, times in top))
-    job.writes.delete(f"{run}:words", f"{run}:files")
+    job.writes.delete(f"{run}:words")
+    return "\n".join(f"{times:.0f} {word}" for word, times in top)
 
 
 def main(*paths: str) -> None:
-    """Submit the files and print the report."""
-    run = split.enqueue([str(Path(path).resolve()) for path in paths])
-    for task_id in run.result(timeout=60):
-        tasks.get(task_id).result(timeout=600)  # raises if a file cannot be read
-    found = client.blpop(f"{run.id}:report", timeout=60)
-    print(found[1] if found else "there is no report yet")
+    """Submit the files and print the report, which fails if a file cannot be read."""
+    report_id = split.enqueue([str(Path(path).resolve()) for path in paths]).result(timeout=60)
+    print(tasks.get(report_id).result(timeout=600))
 
 
 if __name__ == "__main__":

@@ -114,10 +114,13 @@ def show(task_id: str, as_json: bool, admin: Admin, timeout: float | None) -> No
             print_json({**fields, "arguments": repr(task.arguments), "result": repr(task.result)})
         return
     fields["result"] = repr(task.result) if task.state == "done" else None
+    fields["waiting_for"] = f"{task.waiting_for} of its parents" if task.waiting_for else None
+    labels = {"due": "due" if task.state == "scheduled" else "kept until", "waiting_for": "waits for"}
     for name, value in fields.items():
         if value is not None:
-            label = "kept until" if name == "due" and task.state != "scheduled" else name
-            click.echo(printable(f"{label + ':':<12}{_shown(value)}", keep="\n" if name == "error" else ""))
+            click.echo(
+                printable(f"{labels.get(name, name) + ':':<12}{_shown(value)}", keep="\n" if name == "error" else "")
+            )
 
 
 @tasks.command()
@@ -129,7 +132,10 @@ def show(task_id: str, as_json: bool, admin: Admin, timeout: float | None) -> No
 @database_option
 @timeout_option
 def retry(task_id: str | None, every: bool, admin: Admin, timeout: float | None, **filters: str | None) -> None:
-    """Queue a failed, cancelled or scheduled task now, with all its retries."""
+    """Queue a failed, cancelled or scheduled task now, with all its retries.
+
+    A task with parents may instead wait for them or fail again. The command prints which.
+    """
     if every == (task_id is not None):
         raise click.UsageError("give either an ID or --all")
     if not every and any(value is not None for value in filters.values()):
@@ -139,9 +145,14 @@ def retry(task_id: str | None, every: bool, admin: Admin, timeout: float | None,
             write_result(b"%d\n" % app.retry_all(**filters))
             return
         task = app.get(task_id)
-        if not task.retry():
-            raise NegativeResult(f"the task is {task.info().state}, not failed, cancelled or scheduled")
-    write_result(b"queued\n")
+        retried, info = task.retry(), task.info()
+    if not retried:
+        if info.waiting_for:
+            raise NegativeResult(f"the task waits for {info.waiting_for} of its parents")
+        raise NegativeResult(f"the task is {info.state}, not failed, cancelled or scheduled")
+    if info.state == "failed" and not info.failures + info.crashes:
+        raise NegativeResult(f"the task has failed again: {info.error}")
+    write_result(b"scheduled\n" if info.waiting_for else b"queued\n")
 
 
 @tasks.command()
@@ -171,6 +182,9 @@ def cancel(task_id: str, admin: Admin, timeout: float | None) -> None:
 @database_option
 @timeout_option
 def purge(state: State, admin: Admin, timeout: float | None, **filters: str | None) -> None:
-    """Delete tasks with their arguments and results, and print their number. This cannot be undone."""
+    """Delete tasks with their arguments and results, and print their number. This cannot be undone.
+
+    Schedules are deleted only with --name raftkv.schedule.
+    """
     with _open(admin, timeout) as app:
         write_result(b"%d\n" % app.purge(state, **filters))

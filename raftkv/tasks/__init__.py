@@ -13,6 +13,7 @@ Defining and enqueueing::
     values.py     encodes one of them
     datetimes.py  keeps the UTC offsets in such a value
     cron.py       schedules, and the thread that fires them
+    stored_schedules.py  the schedules that programs make at run time
     cron_times.py the times of a cron expression in a time zone
 
 The worker::

@@ -7,8 +7,10 @@ import importlib
 import inspect
 import math
 import sys
+from bisect import bisect_right
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from itertools import accumulate
 from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Protocol, TypeVar, Unpack, get_args, overload
 
 import msgspec
@@ -18,12 +20,24 @@ from raftkv.client.operation import operation
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import Asynchronous, AsyncSource, Coordinated, Source, Threaded
 from raftkv.errors import InvalidRequest, InvalidSettings
+from raftkv.tasks import stored_schedules
 from raftkv.tasks.cron import Schedule
 from raftkv.tasks.handle import AsyncTaskHandle, State, TaskHandle, TaskInfo, info_of, text
 from raftkv.tasks.job import Job
-from raftkv.tasks.task import AsyncTask, DefinitionOptions, Task, TaskBase, check_name, check_options, check_together
+from raftkv.tasks.task import (
+    SCHEDULE_TASK,
+    AsyncTask,
+    DefinitionOptions,
+    Task,
+    TaskBase,
+    check_name,
+    check_options,
+    check_together,
+)
 
 _PAGE: Final = 200
+_PARENTS_PER_TRANSACTION: Final = 20_000
+"""Retrying or deleting a task visits its parents, which counts towards the cost limit of a transaction."""
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -70,12 +84,15 @@ class TasksOperations(Coordinated):
         """Registers the task with a given name and queue, in an application whose task names are module paths."""
         self.start_hooks: list[Callable[[], object]] = []
         self.attempt_hooks: list[Callable[[Job], Any]] = []
+        self._fires_schedules = TaskBase(self._backend, source, stored_schedules.fire, SCHEDULE_TASK, {})
 
     def __reduce__(self) -> NoReturn:
         raise InvalidRequest("a task application cannot be pickled; import its module in the other process")
 
     def find(self, name: str, queue: str) -> TaskBase:
         """Return the task `name` for a call in `queue`, importing it if necessary. Raises `LookupError`."""
+        if name == SCHEDULE_TASK:
+            return self._fires_schedules
         if name not in self.registered and self.importer is not None:
             try:
                 self.importer(name, queue)
@@ -96,7 +113,7 @@ class TasksOperations(Coordinated):
             called = check_name(getattr(function, "__name__", None) if name is None else name, "the task's name")
             if given.get("soft_timeout") and sys.platform == "win32" and not inspect.iscoroutinefunction(function):
                 raise InvalidSettings("on Windows, only an `async def` task can have a soft_timeout")
-            if called in self.registered:
+            if called in self.registered or called == SCHEDULE_TASK:
                 raise InvalidSettings(f"there is already a task called {called}; give one of them another name=")
             self.registered[called] = task = kind(self._backend, self.source, function, called, given, self.queue)
             return task
@@ -148,9 +165,38 @@ class TasksOperations(Coordinated):
             InvalidSettings: The expression, the zone or the task is invalid.
             InvalidArguments: The arguments do not fit the task.
         """
+        self.schedules.append(Schedule(expression, zone, self._own(task), args, kwargs or {}))
+
+    def _own(self, task: TaskBase) -> TaskBase:
         if not isinstance(task, TaskBase) or task.name not in self.registered:
             raise InvalidSettings(f"{task!r} is not a task of this application; decorate it with @tasks.task")
-        self.schedules.append(Schedule(expression, zone, task, args, kwargs or {}))
+        return task
+
+    @operation
+    async def schedule(
+        self,
+        name: str,
+        expression: str,
+        task: TaskBase,
+        *,
+        zone: str = "UTC",
+        args: Sequence[object] = (),
+        kwargs: Mapping[str, object] | None = None,
+    ) -> None:
+        """Like `cron`, but store the schedule in the cluster under `name`, until `unschedule`.
+
+        It replaces another schedule with that name; repeating a call changes nothing. It takes effect at once, also
+        inside a task. The other arguments and the errors are those of `cron`.
+        """
+        call = Schedule(expression, zone, self._own(task), args, kwargs or {})
+        await stored_schedules.put(
+            self._backend, stored_schedules.schedule_id(self.queue, name), expression, zone, call
+        )
+
+    @operation
+    async def unschedule(self, name: str) -> bool:
+        """Remove a schedule that `schedule` has made, and return whether it existed. Calls that are enqueued stay."""
+        return await stored_schedules.remove(self._backend, stored_schedules.schedule_id(self.queue, name))
 
     @operation
     async def list(
@@ -191,7 +237,8 @@ class TasksOperations(Coordinated):
     async def purge(self, state: State, *, queue: str | None = None, name: str | None = None) -> int:
         """Delete the tasks that are in `state`, with their results and ids, and return their number.
 
-        This is not atomic: a task that leaves the state meanwhile stays, and one that enters it may.
+        This is not atomic: a task that leaves the state meanwhile stays, and one that enters it may. Schedules stay
+        unless `name` is ``raftkv.schedule``. A parent that a child still needs stays as finished or cancelled.
 
         Raises:
             InvalidSettings: `state` is ``running``, or is no state.
@@ -201,12 +248,17 @@ class TasksOperations(Coordinated):
         return await self._change_all(state, queue, name, "RAFTKV.TASK.DELETE", state)
 
     async def _change_all(self, state: State, queue: str | None, name: str | None, command: str, *more: Value) -> int:
-        """Apply `command` to each matching task, in one transaction per page. Return how many it changed."""
+        """Apply `command` to each matching task, in transactions of up to a page. Return how many it changed."""
         changed = 0
         cursor: Value | None = ""
         while cursor is not None:
             cursor, page = await self._page(cursor, _PAGE, state, queue, name)
-            if words := [word for task in page for word in (2 + len(more), command, task[b"id"], *more)]:
+            if name is None and command == "RAFTKV.TASK.DELETE":
+                page = [task for task in page if text(task[b"name"]) != SCHEDULE_TASK]
+            while page:
+                count = bisect_right([*accumulate(task.get(b"parents", 0) for task in page)], _PARENTS_PER_TRANSACTION)
+                part, page = page[:count], page[count:]
+                words = [word for task in part for word in (2 + len(more), command, task[b"id"], *more)]
                 changed += (await self._backend.run(write(as_is, "RAFTKV.EXEC", 0, *words))).count(1)
         return changed
 
@@ -257,7 +309,8 @@ class Tasks(TasksOperations, Threaded):
             timeout: Seconds after which an attempt is killed and fails. The default is no limit.
             keep: Seconds for which its result and id are kept once it has finished. The default is a day.
             limit: How many of its calls may run at a time, in all queues and workers. The default is no limit.
-            limit_key: Count the running tasks that have this key towards `limit`, instead of those with this name.
+            limit_key: Count the tasks that have this key towards `limit`, instead of those with this name.
+            per: Seconds in which at most `limit` attempts start. `limit` then no longer bounds how many run at a time.
             retry_on: The exceptions after which it is retried; any other fails it at once. The default is all.
             soft_timeout: Seconds after which `SoftTimeout` is raised in it, or an ``async def`` is cancelled.
 

@@ -33,7 +33,8 @@ class TaskInfo(msgspec.Struct, frozen=True, kw_only=True):
         attempts: How often it was started.
         failures: The attempts that raised, timed out or had a failing write. Each uses up one of the `retries`.
         crashes: The attempts whose process or worker died.
-        due: When a scheduled task is queued, or a finished one is forgotten.
+        due: When a scheduled task is queued, or a finished one is forgotten. None while that depends on other tasks.
+        waiting_for: How many unfinished parents it waits for.
         error: The error of the last attempt, unless the task is done.
     """
 
@@ -52,6 +53,7 @@ class TaskInfo(msgspec.Struct, frozen=True, kw_only=True):
     arguments: Any = None
     result: Any = None
     error: str | None = None
+    waiting_for: int = 0
 
 
 def text(data: bytes) -> str:
@@ -88,6 +90,7 @@ def info_of(reply: Mapping[bytes, Any]) -> TaskInfo:
         arguments=_untyped(reply.get(b"arguments")),
         result=_untyped(reply.get(b"result")),
         error=None if reply.get(b"error") is None else text(reply[b"error"]),
+        waiting_for=reply.get(b"waiting_for", 0),
     )
 
 
@@ -137,7 +140,10 @@ class HandleOperations:
 
     @operation
     async def retry(self) -> bool:
-        """Queue a failed, cancelled or scheduled task now, with all its retries. Return False in any other state."""
+        """Queue a failed, cancelled or scheduled task now, with all its retries. Return False in any other state.
+
+        A task with `after` is checked against its parents again, and returns False while it waits for them.
+        """
         return bool(await self._run(write(as_is, "RAFTKV.TASK.RETRY", self.id)))
 
     async def _finished(self, timeout_s: float | None) -> dict[bytes, Any]:
@@ -165,6 +171,8 @@ class HandleOperations:
                 custodian.note_unfinished(found, begin_s, deadline_s)
             if monotonic() >= deadline_s:
                 hint = "; is a worker running that knows it?" if found and not found[b"attempts"] else ""
+                if found and found.get(b"waiting_for"):
+                    hint = f"; it waits for {found[b'waiting_for']} of its parents"
                 raise TimeoutError(f"the task {self.id} did not finish within {timeout_s:g} s{hint}")
             if timeout_s is None and (custodian := Custodian.current) is not None:
                 custodian.check_wait_for_task(monotonic() - begin_s)
@@ -179,9 +187,8 @@ class HandleOperations:
         if found[b"state"] == b"cancelled":
             raise TaskCancelled(f"the task {name} ({self.id}) was cancelled")
         if found[b"state"] == b"failed":
-            raise TaskFailed(
-                f"the task {name} ({self.id}) failed in attempt {found[b'attempts']}: {text(found[b'error'])}"
-            )
+            when = f"in attempt {found[b'attempts']}" if found[b"attempts"] else "without an attempt"
+            raise TaskFailed(f"the task {name} ({self.id}) failed {when}: {text(found[b'error'])}")
         try:
             return self._decode(name, found[b"result"])
         except (ValueError, msgspec.DecodeError) as error:
@@ -200,7 +207,7 @@ class TaskHandle(HandleOperations, BlockingOperations, Generic[_Result]):
         """Wait until the task has finished, also across failovers, and return its result.
 
         Raises:
-            TaskFailed: Its last attempt failed. The message has the error and its traceback.
+            TaskFailed: Its last attempt or a parent failed. The message has the error and its traceback.
             TaskCancelled: It was cancelled.
             TimeoutError: It did not finish within `timeout` seconds. It may still run.
             UnknownTask: It was never enqueued, or has been forgotten.

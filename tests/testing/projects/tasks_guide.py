@@ -38,4 +38,4 @@ def test_no_word_is_counted_twice(raftkv_single_node, tmp_path):
         (tmp_path / name).write_text(text)
     run = word_count.split.enqueue([str(path) for path in tmp_path.iterdir()])
     raftkv_single_node.run_tasks(word_count.tasks, crash=True)
-    assert word_count.client.lrange(f"{run.id}:report", 0, -1) == ["3 tea\n1 milk"]
+    assert word_count.tasks.get(run.result()).result(timeout=0) == "3 tea\n1 milk"
