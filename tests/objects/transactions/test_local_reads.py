@@ -43,6 +43,13 @@ def test_a_sole_member_reads_without_requests(node, client):
     assert count_requests(client, read)[1] == 5
 
 
+def test_any_number_of_reads_is_local_while_nothing_is_written(node):
+    def read(t):
+        return [ReplicatedDict(node, "many").using(t).get(key) for key in range(100)]
+
+    wait_until("an idle node", lambda: count_requests(node.client, read)[1] == 0 or None)
+
+
 @pytest.mark.long
 def test_only_the_node_reads_what_may_have_expired():
     with node_at(None) as node:
