@@ -8,11 +8,12 @@ cause.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Final
 
 import hiredis
 
+from raftkv.dates import datetime
 from raftkv.errors import ProtocolError, ReplyError
 
 Answer = None | bool | int | float | bytes | ReplyError | list["Answer"] | dict["Answer", "Answer"]

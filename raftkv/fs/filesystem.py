@@ -8,9 +8,11 @@ import os
 import threading
 import weakref
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC
 from functools import partial
 from typing import Any, Final, TypeVar, cast
+
+from raftkv.dates import datetime
 
 try:
     from fsspec import AbstractFileSystem

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta, tzinfo
+from datetime import UTC, time, timedelta, tzinfo
 from typing import Final
 
+from raftkv.dates import date, datetime
 from raftkv.errors import InvalidArguments
 from raftkv.history.protocol import Moment, Place, Time
 from raftkv.text.units import parse_duration_ms

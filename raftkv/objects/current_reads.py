@@ -56,7 +56,7 @@ async def _confirmed(owner: Replicated, read: Args, reply: Any, is_current: bool
     if not is_current:
         return (await owner._read_current([read]))[0]
     if isinstance(owner, AsyncObject):
-        await asyncio.sleep(0)
+        await asyncio.tasks.sleep(0)
     elif next(_answers) % _ANSWERS_PER_PAUSE == 0:
         sleep(_PAUSE_S)  # noqa: ASYNC251 - or the node would wait 5 ms whenever it needs the GIL
     return reply

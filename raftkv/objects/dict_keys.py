@@ -9,10 +9,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import UTC, date, datetime
+from datetime import UTC
 from typing import Any, Final
 from uuid import UUID
 
+from raftkv.dates import date, datetime
 from raftkv.errors import InvalidArguments, InvalidRequest
 from raftkv.kv.size_limits import MAX_NAME_BYTES
 from raftkv.objects.values import tagged_json

@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, timedelta, tzinfo
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
+from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings
 
 _DAY_S: Final = 86_400

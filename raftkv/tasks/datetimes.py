@@ -11,12 +11,13 @@ from __future__ import annotations
 import re
 import struct
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, timedelta, timezone
 from typing import Any, Final
 
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
+from raftkv.dates import datetime
 from raftkv.objects.values.value_parts import plain_scalar
 
 _TIMESTAMP_HEADERS: Final = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")
@@ -62,7 +63,7 @@ def decode(data: bytes | msgspec.Raw, decoder: Decoder[Any]) -> Any:
     if count:
         with suppress(TypeError, ValueError, OverflowError, struct.error):
             plain = msgspec.msgpack.decode(marked, ext_hook=_datetime)
-            other = msgspec.convert(plain, decoder.type)
+            other = msgspec.convert(plain, decoder.type, dec_hook=decoder.dec_hook)
             if _encode(other) == _encode(value):
                 return other
     return value

@@ -18,7 +18,6 @@ import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from importlib import import_module
 from typing import Any, Final
 
@@ -29,6 +28,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules, import_string
 
+from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings, UnknownTask
 from raftkv.tasks.app import Tasks
 from raftkv.tasks.control import Postponed

@@ -7,11 +7,12 @@ import threading
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any, Final, cast
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import AtomicQueue, DeferredWrites, Participant
+from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest
 
 

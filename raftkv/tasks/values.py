@@ -12,10 +12,11 @@ import msgspec
 from raftkv.errors import Undecodable
 from raftkv.objects.values import time_zones
 from raftkv.objects.values.json_values import JsonValues
+from raftkv.objects.values.nesting import MAX_DEPTH, check_depth
 from raftkv.objects.values.pydantic_values import ModelCodec, mentions_model
 from raftkv.objects.values.refusals import locate, unsupported_note
 from raftkv.objects.values.untyped_parts import UntypedParts
-from raftkv.objects.values.value_parts import plain_scalar, types_in, with_defaults
+from raftkv.objects.values.value_parts import plain_scalar, real_date, types_in, with_defaults
 from raftkv.tasks import datetimes
 
 _encoder: Final = msgspec.msgpack.Encoder(enc_hook=plain_scalar)
@@ -35,7 +36,7 @@ class ValueCodec:
         self._name = name
         self._models: JsonValues[Any] | None = JsonValues(kind, name) if mentions_model(kind) else None
         self._model_codec = None if self._models is None else ModelCodec(kind)
-        self._decoder = msgspec.msgpack.Decoder(kind if self._models is None else Any)
+        self._decoder = msgspec.msgpack.Decoder(kind if self._models is None else Any, dec_hook=real_date)
         self._untyped = None if is_result or self._models is not None else UntypedParts(kind)
         self.has_records = self._models is not None or any(hasattr(each, "fields") for each in types_in(kind))
         """Whether the type contains a class with fields."""
@@ -48,6 +49,8 @@ class ValueCodec:
             data = _encoder.encode(value)
         except (TypeError, ValueError, OverflowError) as error:
             raise locate(value, _encoder.encode) or error from None
+        if len(data) > MAX_DEPTH:
+            check_depth(value)
         if datetimes.has_timestamp(data):
             time_zones.warn_once(self._name, value, time_zones.has_rules)
         self._decoder.decode(data)

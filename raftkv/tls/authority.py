@@ -12,10 +12,11 @@ import re
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, timedelta
 from pathlib import Path
 from typing import Final
 
+from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings
 from raftkv.text.files import read_text
 

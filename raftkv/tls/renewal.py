@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime
 from pathlib import Path
 
+from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings
 from raftkv.text.files import read_text
 from raftkv.text.replacing import replacing

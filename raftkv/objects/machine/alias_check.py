@@ -13,7 +13,7 @@ from __future__ import annotations
 import dataclasses
 import gc
 from collections.abc import Collection
-from datetime import date, datetime, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cache
@@ -23,6 +23,7 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect
 
+from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import Definition, MachineBase, definition_of
 from raftkv.objects.values.record_fields import field_names
 

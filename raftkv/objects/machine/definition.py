@@ -11,7 +11,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from dataclasses import MISSING
-from datetime import UTC, datetime
+from datetime import UTC
 from functools import cached_property
 from inspect import Parameter, signature
 from types import FunctionType, GenericAlias, TracebackType, UnionType
@@ -33,12 +33,14 @@ from typing import (
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
+from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
 from raftkv.objects.machine.shapes import dropped_part, shape_of, typed_dict_paths
 from raftkv.objects.machine.state_diff import comparable
+from raftkv.objects.values.nesting import MAX_DEPTH, check_depth
 from raftkv.objects.values.refusals import Unstorable, unsupported_note
 from raftkv.objects.values.untyped_parts import UntypedParts
-from raftkv.objects.values.value_parts import with_defaults
+from raftkv.objects.values.value_parts import plain_scalar, real_date, with_defaults
 
 _MARK: Final = "_raftkv_mark"
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -194,7 +196,7 @@ class Method:
         bound = self.signature.bind(None, *args, **named)
         bound.apply_defaults()
         try:
-            stored = msgspec.msgpack.encode([bound.arguments[name] for name in self.parameters])
+            stored = msgspec.msgpack.encode([bound.arguments[name] for name in self.parameters], enc_hook=plain_scalar)
             decoded = self._arguments.decode(stored)
             if self._has_records and self.mark.version:
                 stored = self._with_defaults(stored, decoded)
@@ -203,6 +205,8 @@ class Method:
             raise InvalidRequest(f"invalid arguments for {self.name}: {error}{note}") from error
         for name, untyped in self._untyped.items():
             try:
+                if len(stored) > MAX_DEPTH:
+                    check_depth(bound.arguments[name])
                 untyped.check(bound.arguments[name])
             except Unstorable as error:
                 raise InvalidRequest(
@@ -376,6 +380,6 @@ def _with_int(hint: Any) -> Any:
 
 def _decoder(kind: Any, name: str) -> msgspec.msgpack.Decoder[Any]:
     try:
-        return msgspec.msgpack.Decoder(kind)
+        return msgspec.msgpack.Decoder(kind, dec_hook=real_date)
     except TypeError as error:
         raise InvalidSettings(f"{name} has a type that cannot be stored: {error}") from error

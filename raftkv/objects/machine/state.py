@@ -25,12 +25,13 @@ import sys
 from collections import Counter
 from contextlib import suppress
 from copy import deepcopy
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
 
+from raftkv.dates import datetime
 from raftkv.errors import Corrupt, InvalidRequest, InvalidSettings, InvariantBroken, Unavailable, UnknownFormat
 from raftkv.events import event_logger
 from raftkv.objects.machine.alias_check import check_restorable

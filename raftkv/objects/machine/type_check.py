@@ -7,13 +7,14 @@ which is restored. Contents are left to the digests, because ``==`` fails for Na
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import datetime, time
+from datetime import time
 from itertools import chain, compress
 from operator import methodcaller
 from typing import Any, Final
 
 from msgspec import inspect
 
+from raftkv.dates import datetime
 from raftkv.objects.machine.digests import ordered
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.time_zones import has_rules

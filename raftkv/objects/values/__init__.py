@@ -9,6 +9,7 @@
     time_zones.py        warns when only the offset of a time zone is stored
     pydantic_values.py   JSON encoding of Pydantic models
     unknown_fields.py    keeps the stored fields that a program's classes lack
+    nesting.py           the limit on the depth of a value
     origins.py           remembers where the objects that were read came from
     record_fields.py     the fields of a dataclass, Struct or attrs instance
     value_parts.py       relates the parts of a value to the parts of its JSON

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import fields, is_dataclass
-from datetime import date, datetime
 from decimal import Decimal
 from functools import lru_cache
 from types import MemberDescriptorType
@@ -16,6 +15,7 @@ from uuid import UUID
 
 import msgspec
 
+from raftkv.dates import date, datetime
 from raftkv.objects.values.pydantic_values import is_model_class
 from raftkv.objects.values.value_parts import SCALARS
 

@@ -11,7 +11,7 @@ from typing import Any, Final, get_args, get_origin, get_type_hints
 
 import msgspec
 
-from raftkv.objects.values.value_parts import types_in
+from raftkv.objects.values.value_parts import real_date, types_in
 
 MAPPINGS: Final = (Counter, OrderedDict)
 
@@ -61,7 +61,7 @@ def _stored_types_in(annotation: object) -> Iterator[object]:
 def from_json(kind: Any, parsed: object) -> object:
     """The ``dec_hook`` for JSON. `parsed` is decoded again, so that the rules are those of a declared dict."""
     if stored_type(kind) is None:
-        return parsed
+        return real_date(kind, parsed)
     return (get_origin(kind) or kind)(_decoder(kind).decode(msgspec.json.encode(parsed)))
 
 
@@ -69,7 +69,7 @@ def from_builtins(kind: Any, value: object) -> object:
     """The ``dec_hook`` for `msgspec.convert`."""
     stored = stored_type(kind)
     if stored is None:
-        return value
+        return real_date(kind, value)
     return (get_origin(kind) or kind)(msgspec.convert(value, stored, dec_hook=from_builtins))
 
 

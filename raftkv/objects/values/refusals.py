@@ -11,6 +11,7 @@ from typing import Any, get_origin
 
 import msgspec
 
+from raftkv.dates import date_class
 from raftkv.errors import InvalidRequest
 from raftkv.objects.values.mappings import all_types_in
 from raftkv.objects.values.pydantic_values import fields_of, is_model
@@ -61,7 +62,7 @@ def unsupported_note(kind: object, supported: Collection[type] = ()) -> str:
     """
     with suppress(TypeError):  # a Protocol may not allow issubclass
         for part in all_types_in(kind):
-            if not isinstance(part, msgspec.inspect.CustomType):
+            if not isinstance(part, msgspec.inspect.CustomType) or date_class(part.cls):
                 continue
             declared = get_origin(part.cls) or part.cls
             if declared not in supported and not any(issubclass(plain, declared) for plain in (str, int, list, dict)):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import math
 from collections.abc import Callable, Iterable
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import time, timedelta, timezone
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
@@ -17,6 +17,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
+from raftkv.dates import date, datetime
 from raftkv.objects.values.refusals import Unstorable, unsupported
 from raftkv.objects.values.time_zones import zone_name
 from raftkv.objects.values.value_parts import plain_scalar

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime, time
+from datetime import time
 from typing import Final
 from zoneinfo import ZoneInfo
 
+from raftkv.dates import datetime
 from raftkv.events import event_logger
 from raftkv.objects.values.value_parts import SCALARS, contents, walk
 

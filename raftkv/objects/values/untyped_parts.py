@@ -8,7 +8,7 @@ and records may become lists and dicts.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import date, datetime, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Final
@@ -16,6 +16,7 @@ from uuid import UUID
 
 from msgspec import inspect
 
+from raftkv.dates import date, date_class, datetime
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.refusals import Unstorable
 from raftkv.objects.values.value_parts import (
@@ -71,7 +72,8 @@ def _untyped(value: object, kind: inspect.Type, path: str) -> Iterator[tuple[str
     if type(value) in SCALARS:
         return
     if isinstance(kind, _UNTYPED):
-        yield path, value
+        if not date_class(getattr(kind, "cls", None)):  # under freezegun, msgspec takes these for custom types
+            yield path, value
     else:
         for step, part, inner in _typed_parts(value, kind):
             yield from _untyped(part, inner, path + step)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv.dates import date, date_class, plain_date
 from raftkv.objects.values.pydantic_values import fields_of, is_model, is_root_model
 from raftkv.objects.values.record_fields import field_names
 
@@ -20,6 +21,7 @@ UNKNOWN: Final = object()
 def plain_scalar(value: object) -> object:
     """Return an instance of a subclass of str, int or float as `json.dumps` writes it, and a NumPy scalar as Python's.
 
+    A subclass of `date` or `datetime`, such as freezegun's or pandas', becomes that class if nothing is lost.
     This is an ``enc_hook`` for msgspec.
     """
     if isinstance(value, str):
@@ -28,9 +30,17 @@ def plain_scalar(value: object) -> object:
         return int.__int__(value)
     if isinstance(value, float):
         return float.__float__(value)
+    if isinstance(value, date) and not getattr(value, "nanosecond", 0):  # pandas' NaT has NaN here
+        return plain_date(value)
     if is_numpy_scalar(value) and (plain := _from_numpy(value)) is not None:
         return plain
     raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+
+
+def real_date(kind: Any, value: object) -> object:
+    """A ``dec_hook`` for an annotation that was evaluated while freezegun had replaced `date` and `datetime`."""
+    real = date_class(kind)
+    return value if real is None else msgspec.convert(value, real)
 
 
 def is_numpy_scalar(value: object) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cache
@@ -21,6 +21,7 @@ from uuid import UUID
 
 from msgspec import Struct, ValidationError, inspect, msgpack, structs
 
+from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.records import Correction, Step, StoredClass, Tag, Types
 from raftkv.objects.machine.shapes import dropped_part

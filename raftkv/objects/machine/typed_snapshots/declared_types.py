@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Final
@@ -18,6 +18,7 @@ from uuid import UUID
 import msgspec
 from msgspec import msgpack
 
+from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.records import Correction, Shape, Step, TypedSaved, Types
 from raftkv.objects.machine.shapes import enum_members, has_untyped_part, member_name, record_fields

@@ -10,7 +10,7 @@ is a search for it in a set or dict of originals.
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, Final, NoReturn
@@ -18,6 +18,7 @@ from typing import Any, Final, NoReturn
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from raftkv.dates import datetime
 from raftkv.objects.machine.definition import MachineBase
 from raftkv.objects.machine.records import Correction, Types
 from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder
