@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from itertools import count
-from time import sleep
 from typing import Any, Final
 
+from raftkv import polling
 from raftkv.client.runs import is_in_transact
 from raftkv.objects.base import AsyncObject, Replicated
 from raftkv.objects.transactions.queries import Args
@@ -58,5 +58,5 @@ async def _confirmed(owner: Replicated, read: Args, reply: Any, is_current: bool
     if isinstance(owner, AsyncObject):
         await asyncio.tasks.sleep(0)
     elif next(_answers) % _ANSWERS_PER_PAUSE == 0:
-        sleep(_PAUSE_S)  # noqa: ASYNC251 - or the node would wait 5 ms whenever it needs the GIL
+        polling.sleep(_PAUSE_S)  # or the node would wait 5 ms whenever it needs the GIL
     return reply

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
+from datetime import UTC
 from time import monotonic
 from typing import Any, Final, Generic, Literal, TypeVar, cast
 
@@ -15,6 +15,7 @@ from raftkv.client.operation import AsyncOperations, BlockingOperations, operati
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import POLL_S, RETRY_S, Backend, deadline_after, waiting
 from raftkv.coordination.grants import Custodian
+from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest, Refused, ReplyError, TaskCancelled, TaskFailed, Undecodable, UnknownTask
 from raftkv.tasks.job import RUNNING, Job
 
