@@ -5,6 +5,7 @@ import queue
 import random
 from contextlib import suppress
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
@@ -154,5 +155,5 @@ def test_a_task_that_polls_lets_the_others_run(node):
 
 def test_a_thread_that_polls_releases_the_gil(node, monkeypatch):
     pauses = []
-    monkeypatch.setattr(current_reads, "sleep", pauses.append)
+    monkeypatch.setattr(current_reads, "polling", SimpleNamespace(sleep=pauses.append))
     wait_until("a pause", lambda: [outcome(NO_OPS["get"], node) for _ in range(100)] and pauses)
