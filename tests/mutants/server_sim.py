@@ -102,6 +102,31 @@ def bootstrap_does_not_wait_for_every_node(patch):
     patch.setattr(bootstrap, "_silent", lambda answers: "")
 
 
+@plant_in_servers("existing-cluster", "install-script-runs-again", pattern="after `raftkv bootstrap`")
+def an_inquiry_releases_a_waiting_node(patch):
+    """The question whether a node is empty already lets it found the cluster."""
+    veto = existing_cluster._WaitingHost.veto
+
+    def releasing(host, caller, has_proof):
+        host.is_released |= caller.node == existing_cluster.OBSERVER
+        return veto(host, caller, has_proof)
+
+    patch.setattr(existing_cluster._WaitingHost, "veto", releasing)
+
+
+@plant_in_servers("existing-cluster", "install-script-meets-a-node-that-is-cut-off", pattern="after `raftkv bootstrap`")
+def bootstrap_overlooks_data_without_a_leader(patch):
+    """A node that has the data counts as empty while it knows no leader."""
+    holders = bootstrap._holders
+    patch.setattr(bootstrap, "_holders", lambda answers: holders(answers) if bootstrap._has_leader(answers) else [])
+
+
+@plant_in_servers("old-copy-quorum", "copy-misses-a-voter", finds=rules.MARKS_COPY, pattern="without an answer")
+def a_copy_counts_once_a_majority_has_answered(patch):
+    """It does not wait for the last voter, which may know a later term."""
+    patch.setattr(OldCopy, "is_term_current", lambda copy: 2 * len(copy.silent()) < len(copy._raft.view.voting))
+
+
 @plant_in_servers("founding-list", "founder-returns-empty-while-a-later-voter-is-down", pattern="on its disk")
 def a_disk_joins_outside_the_founding_list(patch):
     """The leader counts only the votes of unlisted nodes."""

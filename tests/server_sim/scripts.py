@@ -69,7 +69,7 @@ class _Simulated(Script):
 
     def _sequels(self):
         """Return the probability of each sequel."""
-        return {self._second_fault: 0.3, self._copy_in_any_state: 0.15}
+        return {self._second_fault: 0.3, self._copy_in_any_state: 0.15, self._copy_misses_a_voter: 0.15}
 
     def _clients_and_supervisor(self):
         yield f"load {self._rng.choice(('idle', 'quiet', 'quiet', 'busy'))}"
@@ -192,6 +192,14 @@ class _Simulated(Script):
             yield from [f"{end} {host}", self._copy(host), f"start {host}", "settle", "write"]
             yield from [f"revert {host} {self._copies[-1][1]} {rng.choice(('files', 'files', 'snapshot'))}", "repair"]
 
+    def _copy_misses_a_voter(self):
+        """A copy is put back just after another voter has stopped, so that a leader may still catch it up."""
+        while len(self._used) < 3:
+            yield from self._grow("join")
+        host, leader, absent = self._rng.sample(self._used, 3)
+        yield from ["repair", f"lead {leader}", self._copy(host), "write", *self._stop([absent])]
+        yield from [f"revert {host} {self._copies[-1][1]} snapshot", "pause 2"]
+
     # The network.
 
     def _bridge(self):
@@ -219,6 +227,16 @@ class _Recommended(_Simulated):
     def _revert(self):
         return [*self._maybe(0.3, f"trust {self._one()}"), *super()._revert()]
 
+    def _sequels(self):
+        return super()._sequels() | {self._install_again: 0.3 * (len(self._founders) > 1)}
+
+    def _install_again(self):
+        """The install script runs again while empty nodes wait, because the one with the data is down or cut off."""
+        holder, *others = self._rng.sample(self._founders, len(self._founders))
+        is_cut_off = self._network != "loopback" and self._rng.random() < 0.7
+        yield from ["repair", *([f"partition {holder} {' '.join(HOSTS)}"] if is_cut_off else self._stop([holder]))]
+        yield from [f"unmount {' '.join(others)}", *self._starts(others), "pause 3", "bootstrap"]
+
 
 class _Reckless(_Simulated):
     """Any kind of node and setting, and every step that the manual advises against."""
@@ -239,7 +257,8 @@ class _Reckless(_Simulated):
         }
 
     def _sequels(self):
-        return {self._second_fault: 0.4, self._start_over: 0.3, self._copy_in_any_state: 0.1}
+        copies = self._copy_in_any_state, self._copy_misses_a_voter, self._trust_twice, self._founders_copy_returns
+        return {self._second_fault: 0.3, self._start_over: 0.25} | dict.fromkeys(copies, 0.1)
 
     def _faults(self):
         return [*super()._faults(), self._advertise]
@@ -289,6 +308,21 @@ class _Reckless(_Simulated):
         host = self._one()
         yield from [self._copy(host), "write", *self._maybe(0.5, f"trust {host}"), *self._stop(self._some())]
         yield from [*self._put_back(*self._copies[-1]), f"trust {host}", "settle"]
+
+    def _trust_twice(self):
+        """A node is copied while it waits with an alarm. That copy returns, and the settings still have the code."""
+        host = self._one()
+        yield from ["repair", self._copy(host), *self._stop(self._used)]
+        yield from [f"revert {host} {self._copies[-1][1]} snapshot", "pause 0.2", self._copy(host), f"trust {host}"]
+        yield from ["repair", f"revert {host} {self._copies[-1][1]} snapshot", "pause 1"]
+
+    def _founders_copy_returns(self):
+        """The cluster shrinks to one voter, which is copied. After a growth, the copy returns with founding settings."""
+        yield "repair"
+        for host in self._used[1:]:
+            yield from [f"member remove {host}", f"wipe {host}", "settle"]
+        yield from [self._copy("n1"), "join n2", "start n2", "repair", "write", *self._stop(["n1"]), "pause 1"]
+        yield from ["render n1", *self._put_back(*self._copies[-1]), "pause 3"]
 
     def _recover_any(self):
         """`recover` runs on any node, perhaps beside the rest of its cluster."""

@@ -40,6 +40,13 @@ def test_a_wiped_founder_is_found(scenario):
     assert "2 seeds were checked to their end without an excuse" in done.stdout
 
 
+def test_a_repair_waits_for_a_node_that_several_founders_refuse():
+    script = "network lan; install n1; install n2; install n3; install n4; found n1 n2 n3; start n4; repair"
+    done = simulate("--script", script, "--verbose")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "voters=['n1', 'n2', 'n3', 'n4']" in done.stdout
+
+
 def test_the_seeds_draw_every_step():
     drawn = {step.split()[0] for seed in range(300) for step in draw_script(seed).split(";")}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")}
