@@ -91,8 +91,14 @@ class _Logger:
             getattr(logger.bind(**self._context), method)(event, **fields)
         except Exception:
             if level >= logging.WARNING:
-                with suppress(Exception):
-                    standard.log(level, "event=%s %r", event, self._context | fields)
+                self._log_plainly(event, level, self._context | fields)
+
+    def _log_plainly(self, event: str, level: int, fields: dict[str, object]) -> None:
+        try:
+            self._standard.log(level, "event=%s %r", event, fields)
+        except Exception:  # a filter has failed, or a handler that does not report its own errors
+            with suppress(ValueError):  # standard error is closed
+                logging.Handler().handleError(logging.makeLogRecord({"msg": event}))
 
 
 def event_logger(name: str = "raftkv") -> EventLogger:

@@ -6,8 +6,11 @@ Such work meets whatever the host does to the process: a mocked `open`, an empty
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from raftkv.events import event_logger
+
+_events: Final = event_logger()
 
 
 class SideWork:
@@ -23,7 +26,7 @@ class SideWork:
             self._work()
         except Exception as error:
             if not self._is_failing:
-                event_logger().warning("side_work_failed", work=self._name, reason=repr(error), exc_info=error)
+                _events.warning("side_work_failed", work=self._name, reason=repr(error), exc_info=error)
             self._is_failing = True
         else:
             self._is_failing = False

@@ -5,9 +5,13 @@ The program's code can run in them, because the garbage collector calls finalize
 
 from __future__ import annotations
 
+import atexit
+import os
 import signal
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from raftkv.errors import InvalidRequest
@@ -41,3 +45,29 @@ def check_may_wait() -> None:
             "a finalizer made this call while it interrupted an embedded node, which would wait for itself; "
             "the call did not happen. Leave it to another thread"
         )
+
+
+_delaying: Final[dict[threading.Event, int]] = {}
+"""For each running `delaying_exit` block: an event that its end sets, and its process."""
+
+
+@contextmanager
+def delaying_exit() -> Iterator[None]:
+    """Make the exit wait for this block, even in a daemon thread.
+
+    Use it for a long call into OpenSSL, whose exit handler frees what that call uses.
+    """
+    _delaying[ended := threading.Event()] = os.getpid()
+    try:
+        yield
+    finally:
+        del _delaying[ended]
+        ended.set()
+
+
+@atexit.register
+def wait_before_exit() -> None:
+    """Wait for the running `delaying_exit` blocks."""
+    for ended, process in _delaying.copy().items():
+        if process == os.getpid():
+            ended.wait()

@@ -12,6 +12,7 @@ PACKAGES = {
     r"promtool": "prometheus",
     r"Chromium": "chromium",
     r"systemd is not": "systemd",
+    r"uWSGI": "uwsgi-plugin-python3",
 }
 """The Debian packages for a pattern in a reason."""
 OTHER_STEPS = {
@@ -20,6 +21,7 @@ OTHER_STEPS = {
     r"OLD_REDIS_PY_DIR": "set OLD_REDIS_PY_DIR (see tests/README.md)",
     r"actionlint": "install actionlint",
     r"Helm": "install Helm",
+    r"PyInstaller": "pip install pyinstaller",
     r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",
     r"NEWER_REDIS_SERVERS": "set NEWER_REDIS_SERVERS (see tests/README.md)",
@@ -29,7 +31,7 @@ OTHER_STEPS = {
 ACCEPTED = (
     # Programs that `.ci/run` does not install.
     "Chromium", "envoy", "etcd's benchmark", "etcdctl", "haproxy", "localedef", "OpenSSH",
-    "needs PostgreSQL", "systemd is not", "zookeeper",
+    "needs PostgreSQL", "PyInstaller", "systemd is not", "uWSGI", "zookeeper",
     # What depends on the machine, its Python or the user.
     "needs root", "permission to create namespaces", "no IPv6", "inode generations", "file that cannot be read",
     "does not count what a process reads", "this Python ", "other builds sample strings",

@@ -41,7 +41,7 @@ PURE_NAMES = {"random": {"Random"}, "pathlib": {"PurePath", "PurePosixPath"}}
 
 OS_WITHOUT_FILES = {
     "PathLike", "_exit", "cpu_count", "dup2", "environ", "fspath", "getpid", "getppid", "kill", "killpg", "register_at_fork", "setsid",
-    "sysconf", "times", "urandom",
+    "strerror", "sysconf", "times", "urandom",
 }  # fmt: skip
 FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvcrt"}
 FILES_ALLOWED: dict[str, str] = {
@@ -65,6 +65,8 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/lua/confinement.py": "it closes the descriptors of the Lua process",
     "raftkv/lua/pipes.py": "it makes pipes, which hold no data",
     "raftkv/lua/string_hash.py": "it reads the memory map of the Lua process",
+    "raftkv/pyinstaller/hook-raftkv.py": "it lists the package for PyInstaller",
+    "raftkv/standard_streams.py": "it opens /dev/null",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",

@@ -60,3 +60,9 @@ def test_calls_name_the_error_that_stopped_a_node_whose_log_fails(broken_structl
         for each in (client, cluster.client):
             with pytest.raises(raftkv.Unavailable, match="has stopped: KeyError: 'broken'"):
                 each.within(0.2).get("a")
+
+
+def test_a_filter_that_raises_is_reported_as_the_standard_library_reports_its_errors(monkeypatch, capsys):
+    monkeypatch.setattr(logging.getLogger("raftkv"), "filters", [mock.Mock(**{"filter.side_effect": LookupError})])
+    event_logger().error("node_cannot_run")
+    assert "Message: 'node_cannot_run'" in capsys.readouterr().err

@@ -12,6 +12,7 @@ from importlib.util import find_spec
 from typing import Final
 
 from raftkv.errors import BackupError, InvalidSettings
+from raftkv.threads import delaying_exit
 
 MIN_PASSPHRASE_BYTES: Final = 16
 SALT_BYTES: Final = 16
@@ -35,7 +36,8 @@ class Cipher:
     def __init__(self, passphrase: bytes, salt: bytes) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-        keys = hashlib.scrypt(passphrase, salt=salt, n=1 << 15, r=8, p=1, maxmem=64 << 20, dklen=64)
+        with delaying_exit():
+            keys = hashlib.scrypt(passphrase, salt=salt, n=1 << 15, r=8, p=1, maxmem=64 << 20, dklen=64)
         self.salt = salt
         self._aes = AESGCM(keys[:32])
         self._signing_key = keys[32:]

@@ -18,13 +18,13 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote
 
-from raftkv.backup.redaction import redacted_after_login
 from raftkv.text.files import expand_path, plain_secret
 
 _HASH_BYTES: Final = 2
 _ALIASES: Final = {"s3a": "s3", "gcs": "gs", "ssh": "sftp", "local": "file", "az": "abfs", "abfss": "abfs"}
 _WRAPPERS: Final = re.compile(r"\A(?:[\w+.-]+::)+")
 """The links without a path at the start of a chain, as in ``simplecache::s3://bucket``."""
+_NEXT_LINK: Final = re.compile(r"::(?=[\w+.-]+://)")
 
 
 def normal_forms(where: str) -> set[str]:
@@ -35,7 +35,7 @@ def normal_forms(where: str) -> set[str]:
     """
     with suppress(OSError):  # the working directory has been deleted
         if "://" in where:
-            return {_normal_url(_WRAPPERS.sub("", where))}
+            return {"::".join(map(_normal_url, _NEXT_LINK.split(_WRAPPERS.sub("", where))))}
         path = expand_path(where)
         return {_normal_path(path), os.path.realpath(path)}
     return set()
@@ -50,7 +50,8 @@ def _normal_url(url: str) -> str:
     protocol = _ALIASES.get(protocol, protocol)
     if protocol == "file":
         return _normal_path(expand_path(rest))
-    host, _, path = redacted_after_login(url).partition("://")[2].partition("/")
+    authority, _, path = rest.partition("/")  # a path may hold : and @, which redaction would take for a login
+    host, _, path = f"{authority.rpartition('@')[2]}/{path}".partition("?")[0].partition("/")
     if protocol == "sftp":
         host, path = host.lower().removesuffix(":22"), posixpath.normpath(unquote(path).lstrip("/"))
     elif protocol == "abfs" and (container := re.match(r"[a-z0-9-]+@", rest)):  # it stands in the place of a user

@@ -14,6 +14,8 @@ import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
+from raftkv.threads import wait_before_exit
+
 _steps: list[Callable[[], None]] = []
 _armed_in: int | None = None
 """The process in which the hook is installed."""
@@ -51,6 +53,7 @@ def _skips_atexit() -> bool:
 
 def _run_steps() -> None:
     with ExitStack() as steps:
+        steps.callback(wait_before_exit)  # a stopped node may have abandoned a thread
         while _steps:
             steps.callback(_steps.pop(0))
 

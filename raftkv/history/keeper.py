@@ -28,6 +28,7 @@ from raftkv.kv.versions.rules import RULES
 from raftkv.raft.types import Entry
 from raftkv.replica.disk_space import HEADROOM_BYTES
 from raftkv.replica.replica import Replica
+from raftkv.storage.descriptors import is_shortage
 from raftkv.storage.state.directory import StateDirectory
 
 if TYPE_CHECKING:
@@ -190,6 +191,8 @@ class Keeper:
                 try:
                     self._archive.clear() if update is None else self._archive.update(update)
                 except (OSError, RaftkvError, ValueError) as error:
+                    if update is not None and (isinstance(error, Busy) or is_shortage(error)):
+                        continue  # the next update reads these entries from the WAL
                     self._replica.events.error("history_failed", reason=str(error))
                     self._give_up(update)
             return self._archive.snapshot()

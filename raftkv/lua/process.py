@@ -31,6 +31,7 @@ import msgspec
 
 from raftkv.codec.resp import encode_reply
 from raftkv.events import event_logger
+from raftkv.interpreter import python_executable
 from raftkv.kv.commands.functions import CallFunction
 from raftkv.kv.libraries import MAX_FUNCTIONS, Function
 from raftkv.kv.replies import CommandError, Failure, Reply, SetReply, Simple
@@ -71,8 +72,8 @@ _decode_call: Final = msgspec.msgpack.Decoder(Annotated[list[bytes], msgspec.Met
 _MAX_DEPTH: Final = 33
 """The deepest result that main.lua produces."""
 _MALFORMED: Final = "the Lua process sent a malformed message"
-_LOADER_VARIABLES: Final = ("LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH")
-"""The only variables that the child inherits. Some builds of Python cannot start without them."""
+_LOADER_VARIABLES: Final = ("LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "_PYI_")
+"""The prefixes of the only variables that the child inherits. Some builds of Python, and PyInstaller, need them."""
 
 
 class _Library(msgspec.Struct, frozen=True):
@@ -316,9 +317,10 @@ class LuaProcess:
         lupa = importlib.util.find_spec("lupa")
         if self._closed or lupa is None or lupa.origin is None:
             self._abort("the node is stopping" if self._closed else "the package lupa is not installed on the leader")
-        arguments = (Path(__file__).with_name("child.py"), Path(lupa.origin).parent.parent, self._memory_bytes)
-        command = [sys.executable, "-I", "-S", *map(str, arguments), self._redis_version, str(os.getpid())]
+        arguments = (Path(lupa.origin).parent.parent, self._memory_bytes, self._redis_version, os.getpid())
+        inherited = {name: value for name, value in os.environ.items() if name.startswith(_LOADER_VARIABLES)}
         try:
+            command = [*_child_command(), *map(str, arguments)]
             self._pipes = Pipes()
         except OSError as error:
             self._abort(f"the leader cannot start the Lua process ({error})")
@@ -329,7 +331,7 @@ class LuaProcess:
                 stdin=self._pipes.child_input,
                 stdout=self._pipes.child_output,
                 stderr=subprocess.DEVNULL,
-                env={name: os.environ[name] for name in _LOADER_VARIABLES if name in os.environ} | {"LC_ALL": "C"},
+                env=inherited | {"LC_ALL": "C"},
                 start_new_session=True,
             )
         except OSError as error:
@@ -419,6 +421,13 @@ class LuaProcess:
 
 def _line(data: bytes) -> str:
     return data.decode("utf-8", "replace").replace("\r", " ").replace("\n", " ")
+
+
+def _child_command() -> list[str]:
+    """Return the command that runs child.py. Raises `OSError` if there is none."""
+    if flag := getattr(sys, "raftkv_lua_flag", None):  # see `raftkv.pyinstaller`
+        return [sys.executable, flag]
+    return [python_executable(), "-I", "-S", str(Path(__file__).with_name("child.py"))]
 
 
 def _reply_of(value: Any, depth: int = 1) -> Reply:

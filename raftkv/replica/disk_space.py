@@ -36,6 +36,7 @@ from raftkv.raft.ready import Role
 from raftkv.raft.types import Index, NodeId
 from raftkv.recovery.startup import reclaim_space
 from raftkv.replica.interfaces import DurableLog, ReplicaSettings, Runtime
+from raftkv.storage.descriptors import SHORTAGE
 from raftkv.storage.state.directory import StateDirectory
 
 CHECKS_BEFORE_TRANSFER = 3
@@ -117,6 +118,8 @@ class DiskSpace:
         self.over_quota = False
         self.store_failed = False
         """Whether the state store ran out of space and has not been reopened since."""
+        self.lacks_descriptors = False
+        """Whether it failed for lack of a file descriptor instead."""
         self.files_lost = ""
         """Why the node takes no more writes, if it is the only voter and its files have been deleted."""
         self._peers: dict[NodeId, bool] = {}
@@ -151,6 +154,8 @@ class DiskSpace:
         """The reason why this node refuses to enlarge the state, or None."""
         if self.files_lost:
             return self.files_lost
+        if self.lacks_descriptors:
+            return SHORTAGE
         if self._log_full or self.low or self.store_failed:
             return DISK_FULL
         if self.over_quota:

@@ -119,7 +119,7 @@ class StoreLifecycle:
     def _adopt(self, machine: KvMachine) -> None:
         machine.local = self._replica.machine.local
         self._replica.machine = machine
-        self._space.store_failed = False
+        self._space.store_failed = self._space.lacks_descriptors = False
 
     # Recovery from a full disk. Both need an idle store.
 

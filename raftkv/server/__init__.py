@@ -13,6 +13,7 @@ Lifecycle:
 - `event_loop`: creates the event loop.
 - `thread_pool`: worker threads that keep working while the interpreter exits.
 - `rlimit`: divides the file descriptor limit between clients and storage.
+- `descriptor_wait`: lets disk operations wait for a free file descriptor.
 - `monotonic`: the monotonic clock.
 - `reload`: reloads the TLS files, when they change and at SIGHUP.
 - `next_start`: finds what would fail the next start, and reloads the cluster secret.

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import sys
 
+from raftkv.standard_streams import fill_closed_descriptors
+
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Create the event loop for a node: uvloop, except on Windows."""
@@ -12,5 +14,6 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
         return asyncio.new_event_loop()
     import uvloop
 
+    fill_closed_descriptors()
     loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
     return loop

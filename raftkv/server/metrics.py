@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 
-from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
@@ -14,7 +14,8 @@ from raftkv import __version__
 from raftkv.histogram import Histogram
 from raftkv.server.metric_types import Metric, gauge
 
-CONTENT_TYPE = CONTENT_TYPE_LATEST
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+"""Every scraper accepts this version of the format. A newer one must be asked for."""
 
 Gauges = Mapping[str, tuple[str, float]]
 """The help text and the value of each gauge, by name."""

@@ -1,6 +1,6 @@
 """Divides the process's file descriptor limit between client connections and the node's own files.
 
-A node that cannot open a file of its state has to stop, so connections must never use up the limit. Each kind of
+A node that cannot open its files cannot write, so connections must never use up the limit. Each kind of
 connection has a share. The process may also have descriptors that the node does not know of, so `is_reserved` checks
 what is really left.
 """

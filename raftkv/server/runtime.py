@@ -15,7 +15,6 @@ import contextlib
 import traceback
 from collections.abc import Callable
 from functools import partial
-from pathlib import PurePath
 from typing import Any, Final
 
 from raftkv.errors import RaftkvError
@@ -26,16 +25,15 @@ from raftkv.side_work import SideWork
 WORKER_THREADS: Final = 4
 READ_THREADS: Final = 2
 
-_PACKAGE: Final = PurePath(__file__).parents[1]
 _LOOP_PACKAGES: Final = ("asyncio", "uvloop")
 
 
 def _is_own(error: BaseException) -> bool:
     """Return whether `error` ended a callback or task of raftkv, which is the outermost code that the loop called."""
-    for frame in traceback.extract_tb(error.__traceback__):
-        path = PurePath(frame.filename)
-        if path.parent.name not in _LOOP_PACKAGES and path.suffix != ".pyx":
-            return path.is_relative_to(_PACKAGE)
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]  # a frozen application has no source paths
+        if package not in _LOOP_PACKAGES:
+            return package == "raftkv"
     return isinstance(error, RaftkvError)
 
 

@@ -41,6 +41,8 @@ def test_spellings_and_credentials_make_no_difference(one, other):
         ("s3://bucket/app", "gs://bucket/app"),
         ("s3://bucket/a/b", "s3://bucket/a//b"),
         ("s3://bucket/a@app", "s3://bucket/b@app"),
+        ("s3://one/12:00@eu/p", "s3://two/12:00@eu/p"),
+        ("dir://one::sftp://u:p@nas/srv", "dir://two::sftp://u:p@nas/srv"),
         ("sftp://nas/srv", "sftp://nas:2222/srv"),
         ("sftp://u:p@nas/a@srv", "sftp://u:p@nas/b@srv"),
         ("abfs://one@account.dfs.core.windows.net/app", "abfs://two@account.dfs.core.windows.net/app"),

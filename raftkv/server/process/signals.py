@@ -10,11 +10,12 @@ from __future__ import annotations
 import contextlib
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from types import FrameType
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-_BLOCKED = (*STOP_SIGNALS, getattr(signal, "SIGHUP", signal.SIGTERM))
+RELOAD_SIGNALS = () if sys.platform == "win32" else (signal.SIGHUP,)
+_BLOCKED = (*STOP_SIGNALS, *RELOAD_SIGNALS)
 
 
 def block_stop_signals() -> None:
@@ -30,17 +31,20 @@ def unblock_stop_signals() -> None:
 
 
 @contextlib.contextmanager
-def on_hangup(handler: Callable[[], object]) -> Iterator[None]:
-    """Call `handler` in the main thread on SIGHUP. Afterwards the signal is ignored, so it cannot cut the exit short."""
-    if sys.platform == "win32":
-        yield
-        return
-    signal.signal(signal.SIGHUP, lambda *_: handler())
-    signal.siginterrupt(signal.SIGHUP, False)
+def on_signals(numbers: Sequence[int], handler: Callable[[], object]) -> Iterator[None]:
+    """Call `handler` in the main thread on these signals. Afterwards they are ignored, so they cannot cut the exit short.
+
+    An event loop's own handlers would not do: closing the loop restores the default action, which kills the process.
+    """
+    for number in numbers:
+        signal.signal(number, lambda *_: handler())
+        if sys.platform != "win32":
+            signal.siginterrupt(number, False)
     try:
         yield
     finally:
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        for number in numbers:
+            signal.signal(number, signal.SIG_IGN)
 
 
 def interrupt_on_termination() -> None:

@@ -16,6 +16,7 @@ Modules
     `checkpoints`       copies an open store without holding the GIL
     `binding`           checks that RocksDB is installed
     `after_fork`        makes RocksDB usable in a forked child
+    `exit_handlers`     notices that RocksDB has shut down before Python
     `directory`         `StateDirectory`: the live generation, checkpoints, snapshot installation and quarantine
     `snapshot_staging`  assembles and verifies a snapshot, and resumes interrupted transfers
 """

@@ -15,8 +15,8 @@ The code relies on these observed properties of rocksdict 0.3.29:
 - A scan steps over every deleted or overwritten row, in 0.1 to 0.5 microseconds each. `churned_ranges` avoids that.
 - The first read after a range deletion sorts all range tombstones of the memtable, in 0.25 microseconds each. So a
   memtable that collects many is flushed early.
-- An iterator does not own its bounds: the two `bytes` objects must stay alive for as long as it is used. Only the upper
-  bound takes effect.
+- An iterator has only a pointer into the `bytes` of its upper bound, so `_Iterator` owns both. The setter of the lower
+  bound sets the upper one.
 - `compact_range` releases the GIL, and reports no error.
 - Errors are plain `Exception`s that carry RocksDB's message.
 """
@@ -35,7 +35,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from pathlib import Path, PurePath
-from typing import Final, cast
+from typing import Final, TypeVar, cast
 
 from msgspec import Struct
 
@@ -44,7 +44,8 @@ from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageE
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import Ranges, Writes
-from raftkv.storage.state import blob_files, checkpoints
+from raftkv.storage.descriptors import StoreLacksDescriptors, is_shortage
+from raftkv.storage.state import blob_files, checkpoints, exit_handlers
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, KnownRows, Row, collection_of
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
@@ -54,6 +55,8 @@ from raftkv.threads import current
 
 with contextlib.suppress(ModuleNotFoundError):  # opening a store reports it
     import rocksdict
+
+_Open = TypeVar("_Open")
 
 _PAGE_ROWS: Final = 256
 """The rows per page of a view's scan, and between releases of the GIL in a long iteration."""
@@ -152,6 +155,7 @@ class RocksStore:
         settings = settings or StoreSettings()
         self._manifest_bytes = max(MANIFEST_BYTES, _MANIFEST_BYTES_PER_FILE * _count_files(path))
         self._database = _open(path, settings, manifest_bytes=self._manifest_bytes)
+        exit_handlers.watch()
         self._write_options = rocksdict.WriteOptions()
         # the type stub wrongly declares a method
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
@@ -185,7 +189,7 @@ class RocksStore:
         if len(tables) > _TABLES_OPEN_AT_START:
             for table in tables[:limit]:
                 start = table["start_key"] or b""
-                self._iterator(start, start + b"\0", _MAX_SKIPPED).seek(start)
+                self._iterator(start + b"\0", _MAX_SKIPPED).touch(start)
 
     def _follow_version(self, position_row: bytes | None) -> None:
         """Begin to use blob files if the state has reached a version that has them."""
@@ -202,18 +206,17 @@ class RocksStore:
     def scan(
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        walk = _walk_backwards if backwards else _walk
         prefix = collection_of(start, end)
         if prefix is None:
-            return walk(self._iterator(start, end), start, end, limit, self.path)
+            return self._iterator(end).rows(start, end, limit, backwards)
         if current.reads_locally:  # it may take no lock
-            return walk(self._iterator(start, end, _MAX_SKIPPED_LOCALLY), start, end, limit, self.path)
+            return self._iterator(end, _MAX_SKIPPED_LOCALLY).rows(start, end, limit, backwards)
         with self._writing:
             rows = _CollectionScan(self, self._churned.known(prefix), start, end, backwards).rows()
         return rows if limit is None else islice(rows, limit)
 
     def count(self, start: bytes, end: bytes) -> int:
-        return _count(self._iterator(start, end), start, end, self.path)
+        return self._iterator(end).count(start, end)
 
     def write(self, writes: Writes, clear: Ranges = ()) -> None:
         self._write(_batch(writes.items(), clear), writes, clear)
@@ -328,6 +331,8 @@ class RocksStore:
         return self._reclaimer.erase_problem()
 
     def flush(self) -> None:
+        if exit_handlers.have_run():
+            raise Busy(f"the state in {self.path} cannot be flushed while the process exits")
         try:
             with self._using:
                 self._range_tombstones = self._sorted_tombstones = 0
@@ -357,6 +362,9 @@ class RocksStore:
             raise storage_error("checkpoint", self.path, error) from error
 
     def close(self) -> None:
+        if exit_handlers.have_run():
+            exit_handlers.keep_forever(self._database)
+            return
         self._reclaimer.stop()
         with self._writing:
             self._writes += 1  # scans in progress must keep to the iterators that they have
@@ -368,18 +376,103 @@ class RocksStore:
             if "Shutdown in progress" not in str(error):  # the reclaimer's compaction was aborted
                 raise storage_error("close", self.path, error) from error
 
-    def _iterator(self, start: bytes = b"", end: bytes = b"", max_skipped: int = 0) -> rocksdict.RdictIter:
-        """Return an iterator, bounded to `start` and `end` if given so that it does not scan tombstones beyond them."""
+    def _iterator(self, end: bytes, max_skipped: int = 0) -> _Iterator:
+        return _Iterator(self._database, self.path, end, max_skipped)
+
+
+class _Iterator:
+    """A RocksDB iterator, bounded by `end` if given so that it does not scan the tombstones beyond that.
+
+    It keeps the bound alive, and never hands out the iterator that points into it.
+    """
+
+    __slots__ = ("_bound", "_path", "_raw")
+
+    def __init__(self, database: rocksdict.Rdict, path: Path, end: bytes = b"", max_skipped: int = 0) -> None:
+        self._bound, self._path = end, path
         options = rocksdict.ReadOptions()
         if max_skipped:
             options.set_max_skippable_internal_keys(max_skipped)
-        if end > start:
-            options.set_iterate_lower_bound(start)
+        if end:
             options.set_iterate_upper_bound(end)
         try:
-            return self._database.iter(options)
+            self._raw = database.iter(options)
         except Exception as error:
-            raise storage_error("read", self.path, error) from error
+            raise storage_error("read", path, error) from error
+
+    def touch(self, key: bytes) -> None:
+        """Have RocksDB open the tables that may hold `key`."""
+        self._raw.seek(key)
+
+    def gap_around(self, missing: bytes) -> tuple[bytes, bytes | None]:
+        """Return the range without rows that contains `missing`. Its end is None if no row follows."""
+        rows = self._raw
+        try:
+            rows.seek(missing)
+            rows.status()
+            end = rows.key() if rows.valid() else None
+            rows.seek_for_prev(missing)
+            rows.status()
+            return rows.key() + b"\0" if rows.valid() else b"", end
+        except Exception as error:
+            raise storage_error("read", self._path, error) from error
+
+    def rows(self, start: bytes, end: bytes, limit: int | None, backwards: bool) -> Iterator[Row]:
+        """Iterate over the rows with start <= key < end."""
+        return (self._backwards if backwards else self._forwards)(start, end, limit)
+
+    def _forwards(self, start: bytes, end: bytes, limit: int | None) -> Iterator[Row]:
+        iterator = self._raw
+        left = -1 if limit is None else limit
+        try:
+            iterator.seek(start)
+            while left and iterator.valid():
+                key = iterator.key()
+                if key >= end:
+                    return
+                yield key, iterator.value()
+                if not (left := left - 1):
+                    return
+                iterator.next()
+            # An iterator that hits a corrupt block just ends; only its status reveals the error.
+            iterator.status()
+        except Exception as error:
+            raise storage_error("read", self._path, error) from error
+
+    def _backwards(self, start: bytes, end: bytes, limit: int | None) -> Iterator[Row]:
+        iterator = self._raw
+        left = -1 if limit is None else limit
+        try:
+            iterator.seek_for_prev(end)
+            if iterator.valid() and iterator.key() == end:
+                iterator.prev()
+            while left and iterator.valid():
+                key = iterator.key()
+                if key < start:
+                    return
+                yield key, iterator.value()
+                if not (left := left - 1):
+                    return
+                iterator.prev()
+            iterator.status()
+        except Exception as error:
+            raise storage_error("read", self._path, error) from error
+
+    def count(self, start: bytes, end: bytes) -> int:
+        """Return the number of rows with start <= key < end."""
+        iterator = self._raw
+        count = 0
+        try:
+            iterator.seek(start)
+            while iterator.valid() and iterator.key() < end:
+                count += 1
+                if count % _PAGE_ROWS == 0:
+                    polling.sleep(0)  # release the GIL now, rather than after the switch interval
+                iterator.next()
+            iterator.status()
+        except Exception as error:
+            raise storage_error("read", self._path, error) from error
+        return count
 
 
 class _CollectionScan:
@@ -395,8 +488,8 @@ class _CollectionScan:
         self._store = store
         self._writes = store._writes
         self._known = known
-        self._bounds = start, end  # also keeps them alive for `_pinned`
-        self._pinned = store._iterator(start, end)
+        self._bounds = start, end
+        self._pinned = store._iterator(end)
         self._backwards = backwards
 
     def rows(self) -> Iterator[Row]:
@@ -422,8 +515,8 @@ class _CollectionScan:
     def _stored(self, start: bytes, end: bytes, max_skipped: int = 0) -> Iterator[Row]:
         store = self._store
         with store._writing:
-            iterator = store._iterator(start, end, max_skipped) if store._writes == self._writes else self._pinned
-        return (_walk_backwards if self._backwards else _walk)(iterator, start, end, None, store.path)
+            iterator = store._iterator(end, max_skipped) if store._writes == self._writes else self._pinned
+        return iterator.rows(start, end, None, self._backwards)
 
     def _after(self, row: Row, start: bytes, end: bytes) -> tuple[bytes, bytes]:
         """Return the part of a range that the scan reaches after `row`."""
@@ -507,9 +600,9 @@ class RocksView:
         options.set_max_skippable_internal_keys(_MAX_SKIPPED)
         try:
             self._points: rocksdict.RdictIter | None = database.iter(options)
-            self._rows: rocksdict.RdictIter | None = database.iter()
         except Exception as error:
             raise storage_error("read", path, error) from error
+        self._rows: _Iterator | None = _Iterator(database, path)
         self._path = path
         self._store = store
         self._writes = 0 if store is None else store._writes
@@ -541,22 +634,13 @@ class RocksView:
         self._misses += 1
         if self._misses % _MISSES_PER_GAP:
             return
-        rows = self._live(self._rows)
-        try:
-            rows.seek(missing)
-            rows.status()
-            end = rows.key() if rows.valid() else None
-            rows.seek_for_prev(missing)
-            rows.status()
-            self._gaps.add(rows.key() + b"\0" if rows.valid() else b"", end)
-        except Exception as error:
-            raise storage_error("read", self._path, error) from error
+        self._gaps.add(*self._live(self._rows).gap_around(missing))
 
-    def _iterator(self, start: bytes, end: bytes) -> rocksdict.RdictIter:
+    def _iterator(self, end: bytes) -> _Iterator:
         if (store := self._store) is not None:
             with store._writing:
                 if store._writes == self._writes:
-                    return store._iterator(start, end)
+                    return store._iterator(end)
             self._store = None
         return self._live(self._rows)
 
@@ -564,13 +648,12 @@ class RocksView:
         self, start: bytes, end: bytes, *, limit: int | None = None, backwards: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """Like `RocksStore.scan`. Scans can be interleaved: they seek again for each page."""
-        walk = _walk_backwards if backwards else _walk
         left = -1 if limit is None else limit
         most = _FIRST_PAGE_ROWS
         while left and not self._gaps.cover(start, end):
             page: list[tuple[bytes, bytes]] = []
             size = 0
-            for row in walk(self._iterator(start, end), start, end, left if 0 < left < most else most, self._path):
+            for row in self._iterator(end).rows(start, end, left if 0 < left < most else most, backwards):
                 page.append(row)
                 size += len(row[0]) + len(row[1])
                 if size > _PAGE_BYTES:
@@ -586,13 +669,13 @@ class RocksView:
             most = _PAGE_ROWS
 
     def count(self, start: bytes, end: bytes) -> int:
-        return _count(self._iterator(start, end), start, end, self._path)
+        return self._iterator(end).count(start, end)
 
     def close(self) -> None:
         self._points = self._rows = self._store = None
         self._gaps = Gaps()
 
-    def _live(self, iterator: rocksdict.RdictIter | None) -> rocksdict.RdictIter:
+    def _live(self, iterator: _Open | None) -> _Open:
         if iterator is None:
             raise StorageError(f"a view of the state in {self._path} was read after it was closed")
         return iterator
@@ -634,6 +717,8 @@ class RocksEngine:
                     Path(links, name).symlink_to(directory.absolute() / name)
                 with contextlib.closing(_open(Path(links), _INSPECTING, read_only=True)) as database:
                     return _data_files(database)
+        except StoreLacksDescriptors:
+            raise
         except StorageError as error:
             return set(_DATA_FILE.findall(str(error)))
         except OSError as error:
@@ -666,6 +751,8 @@ def storage_error(action: str, path: Path, error: Exception) -> StorageError | B
         return _TooManySkipped(text)
     if text.startswith(("Result incomplete", "Operation aborted")) and "stall" in text:
         return Busy(f"the state in {path} cannot keep up with the writes: {text}")
+    if is_shortage(error):
+        return StoreLacksDescriptors(f"cannot {action} the state in {path}: {text}")
     if "No space left" in text or "Disk quota exceeded" in text or "Not enough space" in text:
         return DiskFull(f"no space left to {action} the state in {path} ({text}): free some space on this disk")
     lost = "Input/output error" in text or "No such file" in text
@@ -797,47 +884,6 @@ def _check_blob_files(database: rocksdict.Rdict, path: Path) -> None:
                 raise _damaged(path, f"{file.name} has {size} bytes instead of {file.size_bytes}")
 
 
-def _walk(
-    iterator: rocksdict.RdictIter, start: bytes, end: bytes, limit: int | None, path: Path
-) -> Iterator[tuple[bytes, bytes]]:
-    left = -1 if limit is None else limit
-    try:
-        iterator.seek(start)
-        while left and iterator.valid():
-            key = iterator.key()
-            if key >= end:
-                return
-            yield key, iterator.value()
-            if not (left := left - 1):
-                return
-            iterator.next()
-        # An iterator that hits a corrupt block just ends; only its status reveals the error.
-        iterator.status()
-    except Exception as error:
-        raise storage_error("read", path, error) from error
-
-
-def _walk_backwards(
-    iterator: rocksdict.RdictIter, start: bytes, end: bytes, limit: int | None, path: Path
-) -> Iterator[tuple[bytes, bytes]]:
-    left = -1 if limit is None else limit
-    try:
-        iterator.seek_for_prev(end)
-        if iterator.valid() and iterator.key() == end:
-            iterator.prev()
-        while left and iterator.valid():
-            key = iterator.key()
-            if key < start:
-                return
-            yield key, iterator.value()
-            if not (left := left - 1):
-                return
-            iterator.prev()
-        iterator.status()
-    except Exception as error:
-        raise storage_error("read", path, error) from error
-
-
 def _verify(iterator: rocksdict.RdictIter, path: Path) -> None:
     """Read every row, so that RocksDB verifies the checksum of every block and blob."""
     try:
@@ -851,18 +897,3 @@ def _verify(iterator: rocksdict.RdictIter, path: Path) -> None:
         iterator.status()
     except Exception as error:
         raise storage_error("read", path, error) from error
-
-
-def _count(iterator: rocksdict.RdictIter, start: bytes, end: bytes, path: Path) -> int:
-    count = 0
-    try:
-        iterator.seek(start)
-        while iterator.valid() and iterator.key() < end:
-            count += 1
-            if count % _PAGE_ROWS == 0:
-                polling.sleep(0)  # release the GIL now, rather than after the switch interval
-            iterator.next()
-        iterator.status()
-    except Exception as error:
-        raise storage_error("read", path, error) from error
-    return count

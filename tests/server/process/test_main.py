@@ -11,6 +11,7 @@ import pytest
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.polling import wait_until
+from tests.waiting import run_program
 
 DEADLINE_SECONDS = 30
 
@@ -54,6 +55,18 @@ def test_a_disk_that_hangs_does_not_keep_the_process(tmp_path: Path) -> None:
     )
     assert ended.returncode == 0
     assert "disk_hangs" in ended.stderr
+
+
+def test_stop_signals_are_ignored_once_the_node_has_stopped() -> None:
+    """A wrapper script and its supervisor may both send one."""
+    program = """
+import signal
+from raftkv.server.process.signals import STOP_SIGNALS, on_signals
+with on_signals(STOP_SIGNALS, lambda: print("stop")):
+    signal.raise_signal(signal.SIGTERM)
+signal.raise_signal(signal.SIGTERM)
+"""
+    assert run_program([sys.executable, "-c", program]).stdout == "stop\n"
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="there are no such shells")

@@ -23,6 +23,7 @@ from raftkv.errors import Busy, Corrupt, DirectoryInUse, DiskFull, StateDamaged,
 from raftkv.kv.store import Store, Writes
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ROWS_FILE, ModelStore
+from raftkv.storage.descriptors import StoreLacksDescriptors
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.state.rocksdb import RocksStore, StoreSettings, storage_error
 from raftkv.storage.state.write_back import WriteBackStore
@@ -489,7 +490,7 @@ def test_a_store_that_cannot_keep_up_refuses_a_write_and_stays_whole(tmp_path: P
         ("IO error: While pread offset 154371 len 8124: live/000008.sst: Input/output error", StateDamaged),
         ("IO error: While reading file sequentially: live/MANIFEST-000005: Input/output error", StateDamaged),
         ("IO error: While fsync: live/000008.sst: Input/output error", StorageError),
-        ("IO error: While open a file for random read: live/000008.sst: Too many open files", StorageError),
+        ("IO error: While open a file for random read: live/000008.sst: Too many open files", StoreLacksDescriptors),
         ("IO error: lock hold by current process, acquire time 1", DirectoryInUse),
         ("IO error: While lock file: x/LOCK: Resource temporarily unavailable", DirectoryInUse),
         ("Shutdown in progress: ", StorageError),

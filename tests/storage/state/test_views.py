@@ -19,12 +19,12 @@ def test_a_view_walks_over_deleted_rows_only_a_few_times(tmp_path, by_range, wri
         store.write(dict.fromkeys([b"a", *KEYS], b"v"))
         store.write(*(({}, [(b"k", b"l")]) if by_range else (dict.fromkeys(KEYS),)))
         with closing(store.view()) as view:
-            view._rows, view._points = Mock(wraps=view._rows), Mock(wraps=view._points)
+            view._rows._raw, view._points = Mock(wraps=view._rows._raw), Mock(wraps=view._points)
             if written:
                 store.write(dict.fromkeys(KEYS, b"later"))
             assert not any(view.get(key) for key in reversed(KEYS))
             assert not any([*view.scan(key, key + b"z")] for key in reversed(KEYS))
-            assert view._rows.seek.call_count + view._points.seek.call_count <= 10 * written
+            assert view._rows._raw.seek.call_count + view._points.seek.call_count <= 10 * written
             assert view.get(b"a") == b"v"
 
 
@@ -49,3 +49,18 @@ def test_a_view_keeps_its_rows_among_deleted_and_later_ones(tmp_path, seed):
                     assert view.get(KEYS[at]) == rows.get(KEYS[at])
                     expected = [(key, rows[key]) for key in KEYS[at : at + 3] if rows.get(key) is not None]
                     assert sorted(view.scan(KEYS[at], KEYS[at + 3], backwards=at % 2)) == expected
+
+
+def test_an_iterator_keeps_its_bound_alive(tmp_path):
+    """RocksDB has only a pointer into it."""
+
+    class Bound(bytes):
+        def __del__(self):
+            freed.append(True)
+
+    freed = []
+    with closing(RocksStore(tmp_path / "store")) as store:
+        store.write(dict.fromkeys([b"a", b"b", b"c"], b"v"))
+        rows = store._iterator(Bound(b"c")).rows(b"a", b"z", None, False)
+        assert (next(rows)[0], freed) == (b"a", [])
+        assert ([key for key, _ in rows], freed) == ([b"b"], [True])

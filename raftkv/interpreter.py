@@ -1,0 +1,25 @@
+"""Finds a Python for raftkv's child processes. `sys.executable` may be a host such as uWSGI, or a frozen application."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+
+def python_executable() -> str:
+    """Return the path of an interpreter of this Python's version.
+
+    Raises:
+        FileNotFoundError: there is none.
+    """
+    if not getattr(sys, "frozen", False):  # there, `sys.executable` would start the application a second time
+        if Path(sys.executable or "").name.startswith("python"):
+            return sys.executable
+        installed = Path(sys.base_exec_prefix, "bin", f"python{sys.version_info.major}.{sys.version_info.minor}")
+        if installed.exists():
+            return str(installed)
+        if sys.executable and sys.orig_argv:  # it has parsed Python's command line, so it is Python under another name
+            return sys.executable
+    raise FileNotFoundError(
+        f"sys.executable is {sys.executable!r}, which is not Python; set it to an interpreter of the same version"
+    )

@@ -1,0 +1,6 @@
+"""PyInstaller's hooks.
+
+- `entry_point`: lets PyInstaller find them.
+- `hook-raftkv`: what to bundle.
+- `rthooks/`: what runs before the application.
+"""
