@@ -12,6 +12,7 @@ So a cell that is filled late has been removed already, and every filled cell th
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from itertools import chain
 from typing import Any, Final
 
 from msgspec import Struct
@@ -28,11 +29,15 @@ MAX_BYTES: Final = 64 << 20
 """The cache starts again once it has taken in this much, Python's overhead included."""
 MAX_ANSWER_BYTES: Final = 64 << 10
 """A longer answer is not kept."""
+MAX_FIELDS_BYTES: Final = MAX_BYTES // 4
+"""The same limit for all the field names of a hash."""
 
 _CELL_BYTES: Final = 128
 _ARGUMENT_BYTES: Final = 72
 _KEY_BYTES: Final = 640
 """The overhead of a cell, of an argument of its request, and of the tables of one key."""
+_FIELD_BYTES: Final = 80
+"""The overhead of a field name in a table."""
 _ROWS_PER_MISS: Final = 16
 """Reading an item again costs about as much as examining this many rows of an entry."""
 
@@ -94,6 +99,19 @@ class Generation:
         if size_bytes <= MAX_ANSWER_BYTES and not self.is_closed:  # nothing would remove the cell any more
             self._charge(size_bytes + value.__sizeof__())
             cell.value, cell.answer = value, answer
+
+    def fill_fields(self, cell: Cell, pages: list[dict[bytes, bytes]]) -> None:
+        """Like `fill`, for the field names of a hash, which become one page.
+
+        Only the second read of an unchanged hash keeps them, or a hash that changes would keep displacing other answers.
+        """
+        is_repeated, cell.value = cell.value is not ..., None
+        if not is_repeated:
+            return
+        size_bytes = sum([_FIELD_BYTES * len(page) + sum(map(len, page)) for page in pages])
+        if size_bytes <= MAX_FIELDS_BYTES and not self.is_closed:
+            self._charge(size_bytes)
+            cell.answer = dict.fromkeys(chain.from_iterable(pages), b"")
 
     def _add_tables(self, row: bytes) -> _Tables:
         self._charge(_KEY_BYTES + len(row))

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
 from functools import cached_property
-from itertools import chain
-from typing import Any
+from itertools import chain, islice
+from typing import Any, Final
 
 from raftkv.objects.base import BlockingObject, run_blocking
 from raftkv.objects.dict_items import DictValues
 from raftkv.objects.dict_keys import keys_of, sought_field
 from raftkv.objects.dict_scan import Page, read_locally, read_whole
+
+_KEYS_PER_STEP: Final = 256
 
 
 class _Pairs:
@@ -69,6 +71,8 @@ class _View:
     @cached_property
     def _fields(self) -> Page | None:
         """The stored items for a search, or None if a loop has begun to replace them."""
+        if len(self._pages) == 1 and isinstance(self._pages[0], dict):
+            return self._pages[0]
         fields: Page = {}
         for page in self._pages:
             if not isinstance(page, dict):
@@ -110,6 +114,11 @@ class Keys(_View, KeysView[Any]):
 
     def _parts(self, *, peek: bool) -> list[_Part]:
         return [_keys_in(page) for page in self._pages]
+
+    def __iter__(self) -> Iterator[Any]:
+        """Decode the keys in steps, because a loop may end early."""
+        fields = chain.from_iterable(self._pages)
+        return chain.from_iterable(map(_keys_in, iter(lambda: [*islice(fields, _KEYS_PER_STEP)], [])))
 
     def __contains__(self, key: object) -> bool:
         return sought_field(key) in (self._fields or ())

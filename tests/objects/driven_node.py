@@ -37,3 +37,5 @@ class DrivenNode(EmbeddedNode):
             assert (self.items.get(key), key in self.items) == (stored and int(stored), stored is not None)
             assert stored is None or self.items[key] == int(stored)
             assert self.state.read((b"HLEN", b"d")) == self.driver.read("HLEN d")
+            fields = self.state.read_hash(b"d", with_values=False)
+            assert [field for page in fields for field in page] == [*self.driver.read("HKEYS d")]

@@ -101,6 +101,26 @@ def test_an_entry_keeps_the_other_items():
     assert [*map(ReplicatedDict(node, "d").get, "bcd")] == [2, [3], None]
 
 
+def test_keys_that_were_read_twice_are_kept():
+    """Until a write to their dict, which does not affect an earlier view."""
+    node = DrivenNode(f"HSET d a 1 {UNPACKED}")
+    assert node.items.keys() == node.items.keys()
+    node.write("HSET other b 2")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(local_reads, "_open_hash", None)
+        keys = node.items.keys()
+    node.write("HSET d b 2")
+    assert ({*keys}, "b" in keys, "b" in {*iter(node.items)}) == ({"a", "long"}, False, True)
+
+
+def test_too_many_keys_are_not_kept(monkeypatch):
+    monkeypatch.setattr(answer_cache, "MAX_FIELDS_BYTES", 100)
+    node = DrivenNode("HSET d a 1 b 2")
+    first, second, third = [node.state.read_hash(b"d", with_values=False)[0] for _ in range(3)]
+    assert first == second == third
+    assert third is not node.state.read_hash(b"d", with_values=False)[0]
+
+
 def test_items_expire_before_they_are_deleted():
     """More expire at once than one entry deletes."""
     keys = [f"{number:03}" for number in range(MAX_PER_BATCH + 50)]
