@@ -19,7 +19,7 @@ from raftkv.client.command import Value, read, write
 from raftkv.client.operation import operation
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import Asynchronous, AsyncSource, Coordinated, Source, Threaded
-from raftkv.errors import InvalidRequest, InvalidSettings
+from raftkv.errors import InvalidRequest, InvalidSettings, ReplyError
 from raftkv.tasks import stored_schedules
 from raftkv.tasks.cron import Schedule
 from raftkv.tasks.handle import AsyncTaskHandle, State, TaskHandle, TaskInfo, info_of, text
@@ -223,7 +223,19 @@ class TasksOperations(Coordinated):
         filters: builtins.list[Value] = []
         for word, value in (("STATE", state), ("QUEUE", queue), ("NAME", name)):
             filters += () if value is None else (word, value)
-        return await self._backend.run(read(as_is, "RAFTKV.TASK.LIST", "AFTER", after, "COUNT", count, *filters))
+        request = read(as_is, "RAFTKV.TASK.LIST", "AFTER", after, "COUNT", count, *filters)
+        cursor, page = await self._backend.run(request)
+        if after == "" and cursor is not None and not page and state is not None and await self._has_none(state):
+            return None, page  # a search for failed tasks would otherwise visit the whole backlog
+        return cursor, page
+
+    async def _has_none(self, state: State) -> bool:
+        """Return whether the counts show that no task is in `state`."""
+        try:
+            counts = await self._counts()
+        except ReplyError:  # a user who may only list
+            return False
+        return not any(row.get(state, 1) for row in counts.values())
 
     @operation
     async def retry_all(self, *, queue: str | None = None, name: str | None = None) -> int:
@@ -265,6 +277,9 @@ class TasksOperations(Coordinated):
     @operation
     async def counts(self) -> dict[str, dict[str, int]]:
         """Return the number of tasks by queue and state: ``tasks.counts()["default"]["queued"]``."""
+        return await self._counts()
+
+    async def _counts(self) -> dict[str, dict[str, int]]:
         found = await self._backend.run(read(as_is, "RAFTKV.TASK.COUNTS"))
         return {text(queue): {text(state): count for state, count in row.items()} for queue, row in found.items()}
 

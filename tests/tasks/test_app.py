@@ -100,6 +100,16 @@ def test_a_task_is_enqueued_with_its_transaction(tasks, cluster):
         task.options(transaction=transaction).enqueue("too late")
 
 
+def test_a_search_for_a_state_that_no_task_has_ends_early(tasks, monkeypatch):
+    monkeypatch.setattr("raftkv.kv.commands.tasks.MAX_PAGE", 2)
+    task = tasks.task(resize)
+    handles = [task.options(id=f"search-{number}").enqueue("a") for number in range(6)]
+    with mock.patch.object(tasks, "_page", wraps=tasks._page) as page:
+        assert (tasks.list(state="failed", limit=1), page.call_count) == ([], 1)
+    handles[-1].cancel()
+    assert [each.id for each in tasks.list(state="cancelled", name="resize", limit=1)] == ["search-5"]
+
+
 def test_the_asyncio_form(cluster):
     """It has the same methods, awaited."""
     tasks = raftkv.aio.Tasks(cluster.url, queue="async")
