@@ -12,8 +12,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
-from raftkv.side_work import SideWork
-
 _Result = TypeVar("_Result")
 
 
@@ -37,6 +35,8 @@ def poll(probe: Callable[[], _Result | None], timeout_s: float, interval_s: floa
 @contextmanager
 def polling_thread(probe: Callable[[], None], interval_s: float, name: str) -> Iterator[None]:
     """Repeat `probe` as `SideWork` in a thread during the block. Its end waits at most one interval for a hung call."""
+    from raftkv.side_work import SideWork  # it loads logging, which a client does not need
+
     stop, work = threading.Event(), SideWork(name, probe)
 
     def run() -> None:

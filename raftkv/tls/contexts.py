@@ -7,7 +7,6 @@ Every certificate that it is told to trust ends a chain, so an intermediate CA c
 from __future__ import annotations
 
 import ssl
-import tempfile
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -108,6 +107,8 @@ def present(contexts: list[ssl.SSLContext], cert: Path, key: Path, *, what: tupl
         if (read_bytes(cert, what=what[0]), read_bytes(key, what=what[1])) == (cert_text.encode(), key_text.encode()):
             load(cert, key)
         else:  # OpenSSL reads only files, and only in ASCII
+            import tempfile  # it would slow the start of every client
+
             with tempfile.TemporaryDirectory() as private:
                 both = Path(private, "both.pem")
                 both.write_bytes(f"{cert_text}\n{key_text}".encode())
