@@ -39,6 +39,14 @@ def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site)
     assert serves(site.node("n2", join=f"{site.peers['n3']},{site.peers['n1']}", standby=True).start())
 
 
+def test_restore_if_empty_binds_the_cluster_even_with_existing(site):
+    def founders(**settings):
+        return founding.founders_of(site.node(initial_cluster_state="existing", **settings)._settings)
+
+    assert founders() == ()
+    assert founders(restore_if_empty=True, backup_to=str(site.root / "backups")) == ("n1",), "the cluster may grow"
+
+
 @pytest.mark.long
 def test_the_status_of_a_refused_node_names_the_setting(site):
     site.node().start()
