@@ -19,7 +19,6 @@
     backup        `backup create`, `verify` and `restore`
     backup_log    what the last two do with a continuous backup
     users         `users reset`: reset the default user offline
-    recover       `recover`: force a new cluster from one node
     wal           `wal inspect`
     keys          `get`, `set`, `del`, `incr` and `scan`
     worker        `worker`: run tasks

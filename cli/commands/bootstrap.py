@@ -13,11 +13,11 @@ import click
 
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.server.settings import Address
-from raftkv.text.passwords import read_secret
 from raftkv_cli.commands.init_files import UNFOUNDED_FILE
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.options import found_in
+from raftkv_cli.config.peer_options import PEER_SETTINGS, peer_ports
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import print_line
 from raftkv_cli.reporter import TerminalReporter
@@ -27,7 +27,7 @@ _ADVICE = "If the nodes should have data, mount their volumes or restore a backu
 
 @click.command()
 @config_option
-@node_options(per_node=True, only=("cluster", "secret", "tls_cert", "tls_key", "tls_ca", "backup_to"))
+@node_options(per_node=True, only=(*PEER_SETTINGS, "backup_to"))
 @click.option("--again", is_flag=True, help="Found a new, empty cluster, although these nodes may have had one.")
 @click.option(
     "--timeout",
@@ -66,16 +66,8 @@ def bootstrap(
     """
     # Imported here so that the other commands start without loading the server.
     from raftkv.admin.bootstrap import Bootstrap
-    from raftkv.server.tls import NodeTls
 
-    if cluster is None:
-        raise InvalidSettings("give --config with the file operator.toml from `raftkv init`, or --cluster")
-    tls = None
-    if tls_cert and tls_key and tls_ca:
-        tls = NodeTls(tls_cert, tls_key, tls_ca, hosts={})
-    elif tls_cert or tls_key or tls_ca:
-        raise InvalidSettings("the peer ports need all of --tls-cert, --tls-key and --tls-ca, or none")
-    secret = b"" if secret_file is None else read_secret(secret_file, what="--secret-file")
+    ports = peer_ports(cluster, secret_file, tls_cert, tls_key, tls_ca)
     file, reporter = found_in(ctx).file, TerminalReporter()
     marker = None if file is None else file.with_name(UNFOUNDED_FILE)
 
@@ -84,10 +76,10 @@ def bootstrap(
             _check_marker(marker)
             _check_backups(backup_to, reporter)
 
-    has_founded = asyncio.run(Bootstrap(cluster, secret, tls, reporter).run(timeout, confirm))
+    has_founded = asyncio.run(Bootstrap(ports, reporter).run(timeout, confirm))
     if marker is not None and marker.exists():
         marker.unlink()
-    print_line(f"founded the cluster of {', '.join(cluster)}" if has_founded else "the cluster exists and serves")
+    print_line(f"founded the cluster of {', '.join(ports.cluster)}" if has_founded else "the cluster exists and serves")
 
 
 def _check_marker(marker: Path | None) -> None:

@@ -13,6 +13,7 @@
     transfer/      exports keys to files, and imports them
     redis_import/  copies or follows a running Redis
     backups/       lists, exports and rolls back backups; it needs no cluster
+    recovery/      begins a new epoch on running nodes, after the loss of a majority or of all disks
     rewind/        lists recent writes, and puts keys back
     sharding/      finds, splits and resumes the groups of a sharded cluster
 

@@ -1,26 +1,20 @@
 """Founds a cluster whose empty nodes wait for that; see `raftkv.server.startup.existing_cluster`.
 
 It only releases the ordinary founding, in each node's memory. That still needs all the nodes empty and with the same
-list, so concurrent and interrupted runs are harmless. Unlike the rest of this package, it uses the peer ports.
+list, so concurrent and interrupted runs are harmless.
 """
 
 from __future__ import annotations
 
 import asyncio
-import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import replace
-
+from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.reporter import SILENT, Reporter
-from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
-from raftkv.errors import InvalidRequest, ProtocolError, Unavailable, Uncertain
-from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.server.settings import Address
-from raftkv.server.startup.join import BOOTSTRAP, INQUIRY_SECONDS, OBSERVER, HandshakeRefused, members_of, shake_hands
-from raftkv.server.tls import NodeTls
-from raftkv.server.tls_stream import TlsError
+from raftkv.codec.handshake import Hello
+from raftkv.errors import InvalidRequest, Unavailable, Uncertain
+from raftkv.server.startup.join import BOOTSTRAP, INQUIRY_SECONDS, OBSERVER, members_of
 from raftkv.storage.identity import cluster_id
 
 _POLL_SECONDS: Final = 0.2
@@ -32,14 +26,11 @@ _Answers = dict[str, Hello | str]
 
 
 class Bootstrap:
-    """One attempt to found the cluster whose initial members have the peer addresses `cluster`."""
+    """One attempt to found the cluster whose initial members have these `ports`."""
 
-    def __init__(
-        self, cluster: Mapping[str, Address], secret: bytes, tls: NodeTls | None, reporter: Reporter = SILENT
-    ) -> None:
-        self._cluster = cluster
-        self._secret = secret
-        self._tls = tls
+    def __init__(self, ports: PeerPorts, reporter: Reporter = SILENT) -> None:
+        self._ports = ports
+        self._cluster = ports.cluster
         self._reporter = reporter
 
     async def run(self, timeout_s: float, confirm: Callable[[], None] = lambda: None) -> bool:
@@ -96,21 +87,14 @@ class Bootstrap:
             await asyncio.sleep(_POLL_SECONDS)
 
     async def _ask(self, name: str, as_name: str) -> Hello | str:
-        address = self._cluster[name]
-        own = Hello(PROTOCOL_VERSION, b"", as_name, 0, 0, 0, "", "", secrets.token_bytes(NONCE_BYTES))
-        handshake = Handshake(replace(own, machine_version=MACHINE_VERSION), self._secret, "", lambda hello: None)
         try:
-            async with asyncio.timeout(INQUIRY_SECONDS):
-                hello = await shake_hands(handshake, self._tls, address)
-        except (OSError, ProtocolError) as error:
-            if as_name == OBSERVER and isinstance(error, HandshakeRefused | TlsError):
-                raise InvalidRequest(
-                    f"no cluster was founded: cannot connect to {name} at {address}: {error}"
-                ) from error
-            return str(error) or f"no answer at {address}: is that the peer port of a node?"
-        if as_name == OBSERVER and hello.node != name:
-            raise InvalidRequest(f"no cluster was founded: {hello.node} answers at {address}, the address of {name}")
-        return hello
+            return await self._ports.hello(name, as_name)
+        except InvalidRequest as error:
+            if as_name == OBSERVER:
+                raise InvalidRequest(f"no cluster was founded: {error}") from error
+            return str(error)
+        except Unavailable as error:
+            return str(error)
 
 
 def _holders(answers: _Answers) -> list[str]:

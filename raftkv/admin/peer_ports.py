@@ -42,6 +42,10 @@ class PeerPorts:
         self._secret = secret
         self._tls = tls
 
+    def at(self, cluster: Mapping[str, Address]) -> PeerPorts:
+        """Return other nodes, with the same credentials."""
+        return PeerPorts(cluster, self._secret, self._tls)
+
     async def hello(self, name: str, as_name: str = OBSERVER) -> Hello:
         """Return what the node `name` states in a handshake.
 

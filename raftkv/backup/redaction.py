@@ -6,8 +6,11 @@ therefore hidden, unless it cannot hold a password.
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Final
+
+from raftkv.text.files import expand_path
 
 _LEADING_LOGIN: Final = re.compile(r"\A(?P<scheme>[\w+.:-]+://)(?P<login>.*@)", re.DOTALL)
 _QUOTED_LOGIN: Final = re.compile(r"(?P<scheme>://)(?P<login>\S*@)")
@@ -49,3 +52,10 @@ def with_user_only(url: str) -> str:
         return shown
     user, _, password = found["login"].partition(":")
     return shown.replace("://", f"://{user}:PASSWORD@" if password else f"://{user}@", 1)
+
+
+def without_password(where: str) -> str:
+    """Return the location `where` so that it can be stored, and opened elsewhere unless it needs a password."""
+    if "://" in where:
+        return with_user_only(where).replace(":PASSWORD@", "@", 1)
+    return where and os.path.abspath(expand_path(where))

@@ -11,7 +11,10 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from raftkv.codec.recovery import BackupChoice, ClusterId, Holding, Natural, Reach, Recovery, Seen
 from raftkv.errors import ProtocolError
+from raftkv.kv.shards.state import Group
+from raftkv.raft.types import Configuration, Incarnation, NodeId
 
 MAX_OPERATOR_BYTES: Final = 1 << 20
 
@@ -39,7 +42,98 @@ class Describe(Request, frozen=True, tag=32):
     """Asks what the node holds."""
 
 
-_Message = Done | Failed | Describe
+class Description(Reply, frozen=True, tag=33):
+    """A node, as far as a recovery must know it.
+
+    Attributes:
+        cluster_id: empty until the node has an identity.
+        holding: None if its log is empty. The next five fields are then not set.
+        configuration: the newest one in its log.
+        can_vote: that lists the node, and the node has no doubt about its data.
+        flaw: why its data cannot begin an epoch.
+        groups: what it knows of the other groups of a sharded cluster.
+        leader: the leader that it knows.
+        is_member: a committed configuration lists it as a voter or standby.
+        status: what its /readyz says.
+        is_server: it can be held. Otherwise a program owns it, or it restores backups by itself.
+        recovery: the last one in which it has taken part. It `is_held` for that, or that may be `is_finished`.
+        progress: how much of the source it has loaded, and the total, while it begins an epoch.
+        failure: why it has failed to begin it.
+    """
+
+    name: NodeId
+    cluster_id: bytes = b""
+    holding: Holding | None = None
+    incarnation: Incarnation = 0
+    configuration: Configuration = Configuration()
+    can_vote: bool = False
+    flaw: str = ""
+    groups: tuple[Group, ...] = ()
+    leader: NodeId = ""
+    is_member: bool = False
+    status: str = ""
+    backup_to: str = ""
+    is_server: bool = True
+    recovery: Recovery | None = None
+    is_held: bool = False
+    is_finished: bool = False
+    progress: tuple[int, int] | None = None
+    failure: str = ""
+
+    @property
+    def seen(self) -> Seen:
+        """What a `Hold` must name."""
+        held_for = self.recovery.id if self.is_held and self.recovery is not None else b""
+        return Seen(held_for=held_for) if self.holding is None else Seen(self.incarnation, self.holding.reach, held_for)
+
+
+class ReadBackup(Request, frozen=True, tag=34):
+    """Asks how far a backup reaches. The node has the credentials and the passphrase."""
+
+    choice: BackupChoice
+
+
+class BackupEnd(Reply, frozen=True, tag=35):
+    """`holding` is None if the location has no backup."""
+
+    holding: Holding | None
+    warnings: tuple[str, ...] = ()
+
+
+class Hold(Request, frozen=True, tag=36):
+    """Takes the node out of its cluster, if it is still as `seen`. It joins `recovery` once that `has_begun`."""
+
+    recovery: Recovery
+    seen: Seen
+
+
+class Release(Request, frozen=True, tag=37):
+    """Ends the hold for the recovery `id`, unless that has begun."""
+
+    id: ClusterId
+
+
+class Begin(Request, frozen=True, tag=38):
+    """Lets the first node of the recovery `id` begin the epoch, if its log still has this `reach`.
+
+    Its numbers continue above `highest_index`. It continues the log in `backup`, and if `uses_backup`, restores it.
+    """
+
+    id: ClusterId
+    reach: Reach
+    highest_index: Natural
+    backup: BackupChoice | None
+    uses_backup: bool
+
+
+class Finish(Request, frozen=True, tag=39):
+    """Records that `recovery` is complete. Before that, one that `is_for_leader` has the roles and the backup checked."""
+
+    recovery: Recovery
+    is_for_leader: bool = False
+
+
+_Message = Done | Failed | Describe | Description | ReadBackup | BackupEnd | Hold | Release | Begin | Finish
 _decoder: msgspec.msgpack.Decoder[_Message] = msgspec.msgpack.Decoder(_Message)
 
 

@@ -1,4 +1,4 @@
-"""Turns the state from a backup into the first state of a restored cluster.
+"""Turns the state from a backup, or that of a surviving node, into the first state of a new epoch.
 
 The cluster that was backed up went on to issue numbers that the backup does not know, and programs may still hold them.
 So the log index (which is also the revision of a key), the registry's revision and all counters jump to one new *base*:
@@ -41,7 +41,9 @@ COUNTER_NAMES: Final = (b"change", b"lease", b"task", b"ticket", hash_feeds.COUN
 """These jump even if the backup lacks them, because the cluster may have begun to use them afterwards."""
 
 
-def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new_cluster: bool = False) -> Position:
+def begin_restored_state(
+    store: Store, now_us: int, configuration: bytes, *, new_cluster: bool = False, suspension: str = RESTORED
+) -> Position:
     """Rewrite the state in `store` for a restore at the Unix time `now_us`, and return its new position.
 
     Args:
@@ -49,6 +51,7 @@ def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new
         now_us: becomes the base.
         configuration: the encoded configuration of the new cluster.
         new_cluster: give it a founding id of its own, because it is not a new epoch of the original.
+        suspension: the reason for which a sharded group is suspended.
 
     Raises:
         BackupError: the state already has a number that is not below `now_us`, so the clock is wrong.
@@ -70,7 +73,7 @@ def begin_restored_state(store: Store, now_us: int, configuration: bytes, *, new
     if (shards := decode_state(store.get(SHARDS_ROW))) is not None:
         if new_cluster:  # a copy must not contact the groups of the original
             shards = msgspec.structs.replace(shards, family=b"", groups=())
-        writes[SHARDS_ROW] = encode_state(msgspec.structs.replace(shards, suspended=RESTORED))
+        writes[SHARDS_ROW] = encode_state(msgspec.structs.replace(shards, suspended=suspension))
     cleared = [(HISTORY, prefix_end(HISTORY))]
     for table in (NODE_SESSIONS, CLIENT_SESSIONS):
         cleared += [(table.sessions, table.sessions_end), (table.replies, table.replies_end)]

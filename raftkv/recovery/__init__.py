@@ -8,5 +8,5 @@ Modules
     `log_repair`         fetches corrupt log entries from peers before the core starts
     `old_copy`           detects that the data directory was restored from an old copy
     `fork`               turns a standby into a voter of the new group that a split creates
-    `force_new_cluster`  makes one survivor the only voter after a majority is lost (`raftkv recover`)
+    `lost_voters`        decides whether the voters that `raftkv recover` cannot reach could be a cluster
 """

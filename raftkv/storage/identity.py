@@ -8,7 +8,7 @@ Invariants:
 - Both copies hold the same bytes. A missing or corrupt copy is restored from the other. If both are bad, the node does
   not start.
 - The identity changes in only three cases: when a cluster that lost its majority is forced into a new *epoch*
-  (`raftkv.recovery.force_new_cluster`), when a split moves the node to a new group (`raftkv.recovery.fork`), and when
+  (`raftkv.server.recovery`), when a split moves the node to a new group (`raftkv.recovery.fork`), and when
   the initial members are corrected before the cluster has formed.
 - A wiped node gets a new incarnation, so its cluster treats it as a different node.
 

@@ -45,10 +45,15 @@ def set_directory_aside(disk: Disk, add_state: Callable[[str], None]) -> str:
         with suppress(StorageError):
             disk.remove_tree(_INCOMPLETE)
         raise
-    name = next(name for number in count(1) if not disk.exists(name := f"{SET_ASIDE_PREFIX}{number}"))
+    name = unused_name(disk)
     disk.rename(_INCOMPLETE, name)
     disk.sync_directory("")
     return name
+
+
+def unused_name(disk: Disk) -> str:
+    """Return the name for the next subdirectory with data that is set aside."""
+    return next(name for number in count(1) if not disk.exists(name := f"{SET_ASIDE_PREFIX}{number}"))
 
 
 def _copy_log(disk: Disk) -> None:

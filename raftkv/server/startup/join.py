@@ -107,6 +107,21 @@ async def inquire(settings: NodeSettings, contact: Address, *, name: str | None 
     return await shake_hands(handshake, settings.tls, contact)
 
 
+async def observe(settings: NodeSettings, address: str) -> Hello | None:
+    """Return the `Hello` of the node at `address`, without any effect on it. Return None if there is none."""
+    with contextlib.suppress(OSError, ProtocolError, InvalidSettings):
+        async with asyncio.timeout(INQUIRY_SECONDS):
+            return await inquire(settings, Address.parse(address, what="a peer address"), name=OBSERVER)
+    return None
+
+
+async def show_epoch(settings: NodeSettings, handshake: Handshake, address: str) -> None:
+    """Try to complete a member's `handshake` with the node of an earlier epoch at `address`, which then stops."""
+    with contextlib.suppress(OSError, ProtocolError):
+        async with asyncio.timeout(INQUIRY_SECONDS):
+            await shake_hands(handshake, settings.tls, Address.parse(address, what="a peer address"))
+
+
 async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Address) -> Hello:
     """Complete `handshake` with the node at `contact`, disconnect, and return its `Hello`. Raises like `inquire`."""
     inquiry, hello = await open_inquiry(handshake, tls, contact)

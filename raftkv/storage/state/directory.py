@@ -419,9 +419,13 @@ class StateDirectory:
         Raises:
             StorageError: the disk is full, or the store or the disk failed.
         """
+        with self._lock:
+            return set_directory_aside(self._disk, self.add_checkpoint)
 
-        def add_state(directory: str) -> None:
-            name, target = f"snap-{self._token()}", f"{directory}/{self._path}"
+    def add_checkpoint(self, directory: str) -> None:
+        """Make a checkpoint of the live state the state of the subdirectory `directory`. Raises like `set_aside`."""
+        name, target = f"snap-{self._token()}", f"{directory}/{self._path}"
+        with self._lock:
             try:
                 self._store.checkpoint(PurePosixPath(name))
                 self._disk.mkdir(target)
@@ -431,9 +435,6 @@ class StateDirectory:
                 raise
             self._disk.sync_directory(self._path)
             self._write_current(target, self._current)
-
-        with self._lock:
-            return set_directory_aside(self._disk, add_state)
 
     def flush(self) -> None:
         """Make the live store durable. Blocks.

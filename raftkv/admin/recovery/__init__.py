@@ -1,0 +1,7 @@
+"""Begins a new epoch on running nodes, for `raftkv recover` and `raftkv backup restore`. See docs/internals/recovery.md.
+
+- `decision`: who takes part, which source is chosen, and when the command refuses. It is pure.
+- `survey`: asks the nodes and the backups.
+- `findings`: the words in which the operator sees the result.
+- `operation`: holds the nodes, begins the epoch, and waits until the cluster is whole.
+"""

@@ -1,0 +1,11 @@
+"""A node's part in `raftkv recover` and `raftkv backup restore`. See docs/internals/recovery.md.
+
+- `requests`: answers the operator in every phase, and takes a leaderless node out of its cluster.
+- `held`: the phase in which a node waits for the new epoch, or begins it.
+- `record`: the file that keeps a node in that phase.
+- `epoch`: builds the first data directory of an epoch, for both the online and the offline command.
+- `survivor`: opens a stopped node's data as the source of an epoch.
+- `backups`: reads how far a backup location reaches.
+- `replacement`: exchanges a directory's data for another's, and keeps the old data.
+- `absent`: makes the former members that did not take part stop.
+"""

@@ -1,0 +1,104 @@
+"""Reads how far a backup location reaches, for comparison with the nodes. Everything here blocks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from raftkv.backup.hashes import normal_forms
+from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, reported
+from raftkv.backup.manifest import MANIFEST_FILE, Source
+from raftkv.backup.redaction import redacted
+from raftkv.backup.urls import is_s3_or_sftp
+from raftkv.codec.recovery import BackupChoice, Holding, Reach
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.log import Log
+from raftkv.continuous.replay import Replay
+from raftkv.continuous.selection import select
+from raftkv.errors import BackupError, InvalidRequest
+from raftkv.history.protocol import Moment, Place, Time
+from raftkv.server.recovery.survivor import SurvivorData
+from raftkv.server.settings import NodeSettings
+from raftkv.slots import HOME
+
+
+def permitted_location(settings: NodeSettings, asked: str) -> str:
+    """Return the location `asked` with the node's own login. Raises `InvalidRequest` if the node may not read it."""
+    own = settings.backup_to
+    forms, own_forms = normal_forms(asked), set() if own is None else normal_forms(own)
+    if own is not None and forms & own_forms:
+        return own
+    if is_s3_or_sftp(asked) or all(any(form.startswith(f"{one}/") for one in own_forms) for form in forms):
+        return asked
+    raise InvalidRequest(
+        f"{settings.name} reads only S3, SFTP and what is in its backup_to, and {redacted(asked)} is none of these; "
+        "restore it on a node's machine with --data-dir"
+    )
+
+
+@contextmanager
+def open_backup(
+    settings: NodeSettings, choice: BackupChoice, warn: Callable[[str], None], is_stopping: Callable[[], bool]
+) -> Iterator[Replay | None]:
+    """Provide the chosen state, or None if the location has no backup of the group. Raises `BackupError`."""
+    location = locate(permitted_location(settings, choice.location), what="the backup location")
+    try:
+        yield _find(limit_retries(location, is_stopping=is_stopping), settings.backup_key, choice, warn)
+    finally:
+        disconnect(location)
+
+
+def _find(location: Location, key: bytes | None, choice: BackupChoice, warn: Callable[[str], None]) -> Replay | None:
+    with reported(location := existing(location), "list"):
+        if MANIFEST_FILE in location.names():
+            raise BackupError(f"{location} is a single backup; restore it on a node's machine with --data-dir")
+    catalog = Catalog(location, key)
+    if not catalog.unreadable and all(log.is_empty() and not log.archived for log in catalog.logs.values()):
+        return None
+    moment: Moment | None = None if choice.at_ms is None else Time(choice.at_ms)
+    selection = select(catalog, moment if choice.at_place is None else Place(*choice.at_place), choice.log, warn)
+    if not choice.group and len(selection.logs) > 1:
+        groups = ", ".join(sorted(log.group for log in selection.logs))
+        raise InvalidRequest(f"{location} holds a sharded cluster; choose one of its groups with --group: {groups}")
+    logs = [log for log in selection.logs if choice.group in ("", log.group)]
+    return Replay(catalog, logs[0], selection.moment, warn) if logs else None
+
+
+def backup_holding(replay: Replay) -> Holding:
+    """Return what a restore of `replay` would hold."""
+    source, plan = replay.source, replay.plan
+    term, until_ms = source.term, source.created_ms
+    if plan.pieces:
+        content = replay.log.read(plan.pieces[-1])
+        if records := [record for record in content.records if record.index <= plan.place.index]:
+            term, until_ms = records[-1].term, max(records[-1].clock_ms + content.offset_ms, 0)
+    return Holding(
+        bytes.fromhex(source.cluster_id),
+        bytes.fromhex(source.first_cluster_id),
+        bytes.fromhex(source.founding or (replay.log.source or source).founding),
+        Reach(source.epoch, term, plan.place.index),
+        until_ms,
+        "" if source.shards is None and replay.log.group == HOME else replay.log.group,
+    )
+
+
+def log_ahead_of(location: Location, survivor: SurvivorData) -> Log | None:
+    """Return a log with writes that the loaded `survivor` lacks. It needs no passphrase. Raises `BackupError`."""
+    catalog, own = Catalog(existing(location), None), survivor.source
+    for name in catalog.unanswered:
+        raise BackupError(catalog.unreadable[name])
+    for log in catalog.logs.values():
+        source = log.source
+        if source is None or log.is_empty() or not _is_related(source, own):
+            continue
+        if source.cluster_id != own.cluster_id:
+            if source.epoch >= own.epoch and log in catalog.ends():
+                return log
+        elif any((base.term, base.index) > (own.term, own.index) for base in log.bases) or ((newest := log.newest()) is not None and not survivor.has_entry(newest.last, newest.clock_ms)):
+            return log
+    return None
+
+
+def _is_related(one: Source, other: Source) -> bool:
+    is_other_founding = one.founding and other.founding and one.founding != other.founding
+    return one.first_cluster_id == other.first_cluster_id and not is_other_founding

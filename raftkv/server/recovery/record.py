@@ -1,0 +1,62 @@
+"""The file `recovery`: the last recovery in which the node has taken part, and how far the node has come."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
+from raftkv.codec.operator_requests import MAX_OPERATOR_BYTES
+from raftkv.codec.recovery import Recovery
+from raftkv.errors import Corrupt, Unreadable
+from raftkv.storage.disk import Disk, read_file, replace_file
+
+RECORD_PATH: Final = "recovery"
+MAGIC: Final = b"raftkvRC"
+VERSION: Final = 1
+
+
+class Stage(enum.IntEnum):
+    """How far a node has come in a recovery."""
+
+    HELD = 1
+    """It must not run its former epoch."""
+    ENTERED = 2
+    """It has data of the new epoch."""
+    FINISHED = 3
+    """The command has found the cluster whole."""
+
+
+class Record(Struct, frozen=True, array_like=True):
+    """The content of the file."""
+
+    recovery: Recovery
+    stage: Stage
+
+
+def store_record(disk: Disk, record: Record) -> None:
+    """Durably replace the file. Raises `StorageError`."""
+    replace_file(disk, RECORD_PATH, wrap(MAGIC, VERSION, msgspec.msgpack.encode(record)))
+
+
+def load_record(disk: Disk) -> Record | None:
+    """Return the record, if there is one. Raises `StorageError`."""
+    if not disk.exists(RECORD_PATH):
+        return None
+    try:
+        return msgspec.msgpack.decode(
+            unwrap(MAGIC, VERSION, read_file(disk, RECORD_PATH, 2 * MAX_OPERATOR_BYTES)), type=Record
+        )
+    except (Damaged, UnknownVersion, Unreadable, ValueError, RecursionError) as error:
+        advice = "if no `raftkv recover` or `raftkv backup restore` is unfinished, delete it"
+        raise Corrupt(f"the file {RECORD_PATH} cannot be read ({error}); {advice}") from error
+
+
+def remove_record(disk: Disk) -> None:
+    """Durably delete the file, if there is one. Raises `StorageError`."""
+    if disk.exists(RECORD_PATH):
+        disk.unlink(RECORD_PATH)
+        disk.sync_directory("")
