@@ -20,7 +20,7 @@ JSON_TYPES = {
     "member plan": "raftkv.admin.member_plan:Plan",
     "cluster ps": "raftkv_cli.commands.cluster:NodeRow",
     "wal inspect": "raftkv_cli.commands.wal:LogReport",
-    "recover": "raftkv.recovery.force_new_cluster:Survivor",
+    "recover": "raftkv.server.recovery.survivor:Survivor",
     "verify": "raftkv.sim.report:Report",
     "verify explore": "raftkv.sim.modelcheck.explore:Exploration",
     "verify machine": "raftkv_cli.verify.machine_search:Search",

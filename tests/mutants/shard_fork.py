@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from raftkv.recovery import force_new_cluster, fork, startup
+from raftkv.recovery import fork, startup
 from raftkv.replica import replica
 from raftkv.sim.sweeps.fork import CUT_INDEX
 from raftkv.sim.trace import Violation
@@ -14,7 +14,9 @@ from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.shards import test_fork
 
-_RECOVERY = Checks((partial(test_fork.test_a_recovered_standby_is_suspended_and_does_not_fork, 0),))
+_RECOVERY = Checks(
+    (partial(test_fork.test_a_standby_that_an_earlier_release_has_recovered_is_suspended_and_does_not_fork, 0),)
+)
 
 
 def _sweep():
@@ -54,13 +56,6 @@ def a_name_suffices_to_fork(patch):
 def a_recovered_standby_forks(patch):
     """The only voter of a recovered group leaves it."""
     _misreport(patch, view=SimpleNamespace(voting=()))
-
-
-@plant("one-slot-owner", by=_RECOVERY)
-def recovery_ignores_the_unapplied_log(patch):
-    """A group whose Enable has not been applied serves after a forced recovery."""
-    suspension = force_new_cluster.suspension
-    patch.setattr(force_new_cluster, "suspension", lambda wal, machine: machine.shards and suspension(wal, machine))
 
 
 @plant("atomic-fork", by=_SWEEP)

@@ -8,7 +8,7 @@ import structlog
 
 from raftkv.raft.messages import Append, LogReport, PreVoteResponse
 from raftkv.raft.old_copy import POLL_TERM
-from raftkv.recovery.old_copy import OldCopyGuard, reset_history
+from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.swarm import Rates
 from tests.raft.bare import INCARNATIONS, bare, batch, hears, leading, ticks
@@ -178,14 +178,6 @@ def test_an_override_voids_what_peers_remember():
     node, peer = Member().start(entries=5), Member("n2").start()
     node.meet(peer)
     node.start(entries=2).start(entries=2, trust_copy=node.code).meet(peer)
-    assert not node.marked
-
-
-def test_a_recovery_voids_what_peers_remember():
-    """Otherwise the only voter of the new epoch would be marked, and wait for ever."""
-    node, peer = rolled_back()
-    reset_history(node.disk, 1_001)
-    node.start().meet(peer)
     assert not node.marked
 
 

@@ -1,6 +1,7 @@
 """Ends the operator's history and begins another: by `raftkv recover`, by a restore, or after an excused loss."""
 
 from tests.server_sim import commands, excuses, log
+from tests.server_sim.directories import NOTHING
 from tests.server_sim.fleet import DEADLINE_S
 from tests.server_sim.ledger import voters_of
 
@@ -105,7 +106,8 @@ def recover(fleet, survivor):
     words = "recover", "--data-dir", survivor.usable_path(), "--cluster-name", "raftkv"
     assert commands.run(fleet, *words, timeout_s=DEADLINE_S) == 0
     directory.has_grown = ledger.has_grown = True  # it does not count as a founder
-    directory.identity, directory.was_member = None, False
+    directory.identity, directory.was_member, directory.incarnation = None, False, 0
+    directory.last = directory.kept = NOTHING
     survivor.settings = survivor.settings or fleet.sole_settings(survivor)
     fleet.start(survivor)
     fleet.adopt(survivor)

@@ -1,19 +1,21 @@
-"""The fork and the forced recovery of one data directory, on a simulated disk."""
+"""The fork of one data directory, on a simulated disk."""
 
-from contextlib import closing, suppress
+from contextlib import closing
 from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 
 from raftkv.events import event_logger
-from raftkv.kv.shards.steps import RECOVERED
+from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
+from raftkv.kv.shards.steps import RECOVERED, Suspend
 from raftkv.kv.state_machine import KvMachine
-from raftkv.raft.types import SnapshotMeta
-from raftkv.recovery import force_new_cluster, fork
-from raftkv.recovery.startup import open_log, snapshot_meta_of, stored_state
+from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.raft.membership import encode_configuration
+from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Member
+from raftkv.recovery import fork
+from raftkv.recovery.startup import open_log, snapshot_meta_of
 from raftkv.replica.applier import apply_entry
-from raftkv.sim.env.disk import Crashed, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.sim.sweeps.crash import Sweeper
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS
@@ -114,55 +116,20 @@ def test_an_old_copy_is_still_one_after_its_fork():
     assert load_history(copied.disk)[1]
 
 
-def recover(disk, machine):
+@pytest.mark.parametrize("applied", [0, CUT_INDEX, len(LOG)])
+def test_a_standby_that_an_earlier_release_has_recovered_is_suspended_and_does_not_fork(applied):
+    """Release 1.0 appended two entries, whether Enable and CUT were in the state or only in the log."""
+    disk = Standby().disk
+    machine_at(disk, applied)
+    suspend = encode_batch(Batch(FORMAT_VERSION, MACHINE_VERSION, 0, [], step=Suspend(RECOVERED)))
+    alone = encode_configuration(Configuration((Member("n2", PARENT.incarnation),), ("n2",)))
+    entries = Entry(len(LOG) + 1, 2, EntryKind.BATCH, suspend), Entry(len(LOG) + 2, 2, EntryKind.CONFIGURATION, alone)
     with closing(Wal.open(disk, TUNING.wal)) as wal:
-        identity = load_identity(disk)
-        stored = stored_state(identity, wal, machine, None)
-        force_new_cluster.recover(disk, wal, identity, stored, force_new_cluster.suspension(wal, machine))
-
-
-def leading(disk):
-    """Return the replica on `disk` if it can elect itself."""
+        wal.write([LogWrite(0, HardState(2), None, entries, len(LOG))])
     node = Replaying(disk)
-    if node.replica.raft.configuration.voters != ("n2",):
-        return None
     node.leads()
     assert not node.forks
-    return node.replica
-
-
-@pytest.mark.parametrize("applied", [0, CUT_INDEX, len(LOG)])
-def test_a_recovered_standby_is_suspended_and_does_not_fork(applied):
-    """That holds whether Enable and CUT are in its state or only in its log."""
-    disk = Standby().disk
-    recover(disk, machine_at(disk, applied))
-    assert leading(disk).machine.shards.suspended == RECOVERED
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("survival", [Survival.CLEAN, Survival.TORN])
-def test_an_interrupted_recovery_never_leads_unsuspended(survival):
-    """After a crash, the node either cannot lead or is suspended."""
-    outcomes = set()
-    for operation in range(20, 45):
-        disk = Standby(seed=operation).disk
-        machine = machine_at(disk, 0)
-        disk.crash_at(disk.operations + operation)
-        with suppress(Crashed):
-            recover(disk, machine)
-        disk.disarm()
-        disk.crash(survival)
-        outcomes.add((replica := leading(disk)) and replica.machine.shards.suspended)
-    assert outcomes == {None, RECOVERED}
-
-
-def test_an_unsharded_recovery_is_not_suspended():
-    """It gets no additional entry."""
-    disk = Standby().disk
-    fork.replace_log(disk, TUNING.wal, SnapshotMeta())
-    with closing(Wal.open(disk, TUNING.wal)) as wal:
-        wal.write([LogWrite(0, entries=LOG[:2])])
-        assert force_new_cluster.suspension(wal, machine_at(disk, 0)) is None
+    assert node.replica.machine.shards.suspended == RECOVERED
 
 
 def test_only_the_first_state_of_a_child_has_an_inherited_term():

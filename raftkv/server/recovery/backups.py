@@ -94,7 +94,9 @@ def log_ahead_of(location: Location, survivor: SurvivorData) -> Log | None:
         if source.cluster_id != own.cluster_id:
             if source.epoch >= own.epoch and log in catalog.ends():
                 return log
-        elif any((base.term, base.index) > (own.term, own.index) for base in log.bases) or ((newest := log.newest()) is not None and not survivor.has_entry(newest.last, newest.clock_ms)):
+        elif any((base.term, base.index) > (own.term, own.index) for base in log.bases) or (
+            (newest := log.newest()) is not None and not survivor.has_entry(newest.last, newest.clock_ms)
+        ):
             return log
     return None
 

@@ -1,8 +1,9 @@
 """Replaces the standard library, and then imports raftkv. This cannot be undone, so use a process of its own."""
 
 import asyncio
+import contextlib
 import functools
-import importlib.util
+import importlib
 import sys
 import tempfile
 import typing
@@ -23,7 +24,9 @@ _PRELOADED = (
     "raftkv_cli.commands.bootstrap",
     "raftkv_cli.commands.leader",
     "raftkv_cli.commands.member",
-    "raftkv_cli.commands.recover",
+    "raftkv_cli.recovery.command",
+    "raftkv.admin.recovery.operation",
+    "raftkv.server.recovery.held",
 )
 """Otherwise the process of each seed would import them."""
 
@@ -46,8 +49,9 @@ def install():
     for part in (clock, threads, sockets, disks):
         part.install()
     asyncio.run = lambda work: EventLoop().run_until_complete(work)
-    for name in filter(importlib.util.find_spec, _PRELOADED):  # an earlier release may lack a command
-        importlib.import_module(name)
+    for name in _PRELOADED:
+        with contextlib.suppress(ModuleNotFoundError):  # an earlier release may lack a command
+            importlib.import_module(name)
 
     from raftkv.net import resolver
     from raftkv.server import settings
