@@ -11,13 +11,14 @@ from unittest import mock
 from msgspec.structs import replace
 
 from raftkv.admin import bootstrap
+from raftkv.backup import restore as restoring
 from raftkv.errors import InvalidSettings
 from raftkv.membership import founders
 from raftkv.membership.join import JoinProtocol
 from raftkv.node import assembly
 from raftkv.raft.node import Raft
 from raftkv.raft.old_copy import OldCopy
-from raftkv.recovery import force_new_cluster, old_copy
+from raftkv.recovery import old_copy
 from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.router import connection
 from raftkv.router.consistency import Freshness, Level
@@ -369,16 +370,9 @@ def a_graceful_shutdown_clears_the_mark_of_an_old_copy(patch):
 @plant_in_servers("no-second-cluster", "restored-cluster-is-recovered-beside-its-leader", finds=rules.RIVAL_STOPS)
 def a_recovered_epoch_spares_the_former_leader(patch):
     """Like a restore, `recover` makes an epoch that does not stop the former one while that has a leader."""
-    replace_identity = force_new_cluster.replace_identity
+    create_identity = restoring.create_identity
 
     def sparing(disk, identity):
-        return replace_identity(disk, replace(identity, spares_leader=True))
+        return create_identity(disk, replace(identity, spares_leader=True))
 
-    patch.setattr(force_new_cluster, "replace_identity", sparing)
-
-
-@plant_in_servers(rules.SPARES_MAJORITY, "empty-node-remembers-a-recovered-voter", pattern="has no leader")
-def a_recovered_node_forgets_its_starts(patch):
-    """Its history claims to be complete, so a peer that remembers an earlier start marks it as an old copy."""
-    empty = start_record.History(stopped=True)
-    patch.setattr(force_new_cluster, "reset_history", lambda disk, wall_ms: start_record.store_history(disk, empty))
+    patch.setattr(restoring, "create_identity", sparing)
