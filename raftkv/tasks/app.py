@@ -15,7 +15,7 @@ from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Protocol, TypeV
 
 import msgspec
 
-from raftkv.client.command import Value, read, write
+from raftkv.client.command import AnyCommand, Value, read, write
 from raftkv.client.operation import operation
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import Asynchronous, AsyncSource, Coordinated, Source, Threaded
@@ -223,7 +223,7 @@ class TasksOperations(Coordinated):
         filters: builtins.list[Value] = []
         for word, value in (("STATE", state), ("QUEUE", queue), ("NAME", name)):
             filters += () if value is None else (word, value)
-        request = read(as_is, "RAFTKV.TASK.LIST", "AFTER", after, "COUNT", count, *filters)
+        request: AnyCommand = read(as_is, "RAFTKV.TASK.LIST", "AFTER", after, "COUNT", count, *filters)
         cursor, page = await self._backend.run(request)
         if after == "" and cursor is not None and not page and state is not None and await self._has_none(state):
             return None, page  # a search for failed tasks would otherwise visit the whole backlog

@@ -28,7 +28,7 @@ _Parts = Callable[[Any], Collection[Any] | None]
 
 def is_identical(value: Any, back: Any) -> bool:
     """Return whether `back` has the types and contents of `value` throughout."""
-    kind = type(value)
+    kind: Any = type(value)
     if kind is not type(back):
         return False
     if kind in _COMPARED_BY_VALUE:
