@@ -52,6 +52,7 @@ class Wait(enum.Enum):
     VERSION = "the cluster to raise its machine version"
     FEATURE = "scripts, pub/sub or sharding to admit it"
     MEMORY = "memory for its transaction"
+    REPLY_BUDGET = "other clients to read their replies"
     PUBLISH_BARRIER = "this node to apply the writes that were acknowledged before it"
     ELECTION = "a leader to report"
     CONDITION = "what the command asks for, such as the replicas of WAIT"

@@ -9,7 +9,7 @@ Invariants:
 - Requests reach the router in arrival order. The replies of one loop iteration are written at its end. A long reply is
   encoded one chunk per iteration, so it delays only its own client.
 - Buffered input is bounded per client by the parser's limits, and for all clients by the `InputBudget`. Output is
-  bounded by backpressure. At a soft limit the socket is no longer read; at a hard limit the client is disconnected.
+  bounded by backpressure and the `ReplyBudget`. At a soft limit the socket is no longer read; at a hard limit the client is disconnected.
 - While a client leaves replies unread, its input is buffered but not parsed. The socket must still be read, because
   many clients send a whole pipeline before they read, and would deadlock with a node that waited for them.
 - After a protocol error or a half-close, the client gets the replies to its earlier requests, then the error if any,
@@ -43,8 +43,9 @@ from raftkv.router.interfaces import SingleRequest, SocketFacts
 from raftkv.router.overload.control import overtakes_backlog
 from raftkv.router.overload.departures import ClientSocket
 from raftkv.router.overload.input_budget import InputBudget, Router
-from raftkv.router.overload.limits import SKIPPED_BYTES_DISCOUNT
+from raftkv.router.overload.limits import SHORT_BYTES, SKIPPED_BYTES_DISCOUNT
 from raftkv.router.overload.read_throttle import ReadThrottle, RequestThrottle
+from raftkv.router.overload.reply_budget import ReplyBudget
 from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
 
@@ -74,6 +75,12 @@ loop and fragments the heap."""
 
 STALLED_SECONDS: Final = 60
 """A client that reads none of its pending replies for this long is disconnected, unless they may hold popped values."""
+
+IN_THE_WAY_SECONDS: Final = 10
+"""The same limit while other clients wait for the memory of those replies."""
+
+SUBSCRIBER_IN_THE_WAY_SECONDS: Final = 1
+"""The same for a subscriber once the reply budget is exhausted, because nothing holds its messages back."""
 
 LINGER_SECONDS: Final = 5
 """The same limit for a connection that is being closed."""
@@ -124,6 +131,8 @@ class _NotOpened(Struct, frozen=True):
 
 class RequestSink(Router, Protocol):
     """The router, as the sockets see it. It calls `ClientConnections.reply` with one reply per request, in order."""
+
+    reply_budget: ReplyBudget
 
     def open(self, connection_id: int, address: str, socket: ClientSocket) -> ConnectionState:
         """Register a new connection, and return a live view of its state."""
@@ -481,6 +490,10 @@ class ClientConnection(asyncio.Protocol):
     def _report_output_level(self) -> None:
         """Notify the router when the output becomes full, and when it has drained."""
         full = self._writing_paused or bool(self.encoding) or self.output_bytes > OUTPUT_BYTES
+        if not full:
+            self._server.sink.reply_budget.release(self.id)
+        elif not self.transport.is_closing():  # every client may hold what backpressure and a short reply leave
+            self._server.sink.reply_budget.hold(self.id, self._unsent_bytes - OUTPUT_BYTES - SHORT_BYTES)
         if full != self.state.output_full:
             if full:
                 self._server.sink.output_full(self.id)
@@ -625,12 +638,21 @@ class ClientConnection(asyncio.Protocol):
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
         unsent = self.transport.get_write_buffer_size()
         sent = self.written_bytes - unsent
-        limit = LINGER_SECONDS if self._closing else STALLED_SECONDS
         if not unsent or sent != self._progress[0]:
             self._progress = (sent, now)
-        elif now - self._progress[1] > limit and not self._server.sink.must_deliver(self.id):
+        elif now - self._progress[1] > self._stall_limit_s and not self._server.sink.must_deliver(self.id):
             self._server.slow_clients += 1
             self.abort("client_stalled")
+
+    @property
+    def _stall_limit_s(self) -> int:
+        budget = self._server.sink.reply_budget
+        if self._closing:
+            return LINGER_SECONDS
+        if not budget.is_in_the_way(self.id):
+            return STALLED_SECONDS
+        has_pushes = self.written_bytes > self._replies_end
+        return SUBSCRIBER_IN_THE_WAY_SECONDS if has_pushes and budget.is_exhausted else IN_THE_WAY_SECONDS
 
     # Introspection.
 
@@ -867,6 +889,7 @@ class ClientConnections:
         self._closed_sent_bytes += client.written_bytes
         self.input_budget.forget(client)
         if self._clients.pop(client.id, None) is not None:
+            self.sink.reply_budget.release(client.id)
             self.sink.closed(client.id)
             self.arrived()
 

@@ -9,6 +9,7 @@ from raftkv.router.connection import Connection
 from raftkv.router.interfaces import RouterSettings, SingleRequest
 from raftkv.router.overload.control import OverloadControl
 from raftkv.router.overload.departures import ClientSocket
+from raftkv.router.overload.reply_budget import ReplyBudget
 from raftkv.router.overload.reply_window import ReplyWindow
 from raftkv.router.transaction_state import ClientTransaction, TransactionTotals
 from raftkv.server.client_listener import ClientServer
@@ -26,6 +27,7 @@ class Sink:
         self.journal = Journal()
         self.connections: dict[int, Connection] = {}
         self.waiting: dict[int, list[list[bytes]]] = {}
+        self.reply_budget = ReplyBudget(16 << 20)
         self.saturated = False
         self.popping = False
         self.held: set[int] = set()

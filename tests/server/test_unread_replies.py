@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.server.client_connection import OUTPUT_BYTES, STALLED_SECONDS
+from raftkv.server.client_connection import IN_THE_WAY_SECONDS, OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.listeners import attach, bulk, echo, make, request
 from tests.server.sink import Sink
 
@@ -171,5 +171,30 @@ def test_a_bug_in_the_protocol_parser_ends_only_its_connection(monkeypatch):
         sink.release(1, 2, echo)
         await asyncio.sleep(0)
         assert (b"".join(wire.writes), wire.closing) == (bulk(b"x") * 2, True)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("others_wait", [False, True])
+@pytest.mark.parametrize("has_popped", [False, True])
+def test_paused_readers_hold_the_reply_budget_until_they_read_or_are_in_the_way(others_wait, has_popped):
+    async def main() -> None:
+        sink = Sink()
+        server, budget = make(sink), sink.reply_budget
+        (reader, reader_wire), (stalled, stalled_wire) = pairs = [attach(server) for _ in range(2)]
+        for client, wire in pairs:
+            wire.unsent = 30 << 20
+            client.pause_writing()
+        assert budget.is_tight
+        budget.has_readers, sink.popping = others_wait, has_popped
+        for now in (0, IN_THE_WAY_SECONDS + 1):
+            stalled.sweep(now)
+        assert stalled_wire.closing == (others_wait and not has_popped)
+        reader_wire.unsent = 0
+        reader.resume_writing()
+        await asyncio.sleep(0)
+        assert not budget.is_tight
+        stalled.connection_lost(None)
+        assert not budget.is_in_the_way(stalled.id)
 
     asyncio.run(main())

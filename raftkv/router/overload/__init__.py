@@ -13,6 +13,7 @@
     departures.py       clients that hang up: which writes are dropped, and when the newest go first
     waiting_queue.py    the queue for memory, of half-read requests and of half-queued transactions
     reply_window.py     backpressure for pops and other writes that return stored values
+    reply_budget.py     one budget for the long replies that clients have yet to read
     loop_budget.py      limits the slow local commands of one loop iteration
     quotas.py           the per-client share of memory that may be held indefinitely
 

@@ -47,6 +47,9 @@ READ_BYTES_PER_ITERATION: Final = 4 << 20
 BACKGROUND_READS: Final = 32
 """The clients' long reads that are started at a time. Each pins a view of the state, so the others wait."""
 
+RESUMED_READS: Final = 2
+"""The reads that have waited for the reply budget and run at a time. Their replies count only once they exist."""
+
 SLOW_COMMANDS_PER_ITERATION: Final = 10
 """The slow local commands executed in a loop iteration. The slowest, COMMAND DOCS, takes about 1 ms."""
 

@@ -5,7 +5,8 @@ Invariants:
 - A connection's reads are executed in order.
 - The bytes read per loop iteration are limited, per client and in total. Nothing is read for a client whose output is
   full, so a pipeline may ask for more data than fits in memory.
-- A ready read does not time out, because it waits only for its client or for its share of the loop. The timeout applies
+- While the reply budget is tight, or others wait for it, a long reply is dropped. Its read waits, and is executed again.
+- A ready read does not time out, because it waits only for clients or for its share of the loop. The timeout applies
   again if it meets expired data, or if the state is replaced by an older one.
 """
 
@@ -23,7 +24,13 @@ from raftkv.kv.replies import Failure, Reply, reply_bytes
 from raftkv.kv.unless_expired import MUST_WAIT, UnlessExpired
 from raftkv.raft.types import Index
 from raftkv.router.interfaces import ReplicaInterface
-from raftkv.router.overload.limits import BACKGROUND_READS, READ_BYTES_PER_CLIENT, READ_BYTES_PER_ITERATION
+from raftkv.router.overload.limits import (
+    BACKGROUND_READS,
+    READ_BYTES_PER_CLIENT,
+    READ_BYTES_PER_ITERATION,
+    RESUMED_READS,
+)
+from raftkv.router.overload.reply_budget import ReplyBudget, is_longer
 from raftkv.router.replicated.read_run import ReadRun
 from raftkv.router.replicated.targets import Client
 
@@ -41,11 +48,21 @@ class ReadExecutor:
         replica: has the state.
         wake: asks for another `serve` soon.
         uncover: takes a covered run that needs a read index after all, and the time.
+        reply_budget: knows how much the clients have left unread.
     """
 
     def __init__(
-        self, replica: ReplicaInterface, wake: Callable[[], None], uncover: Callable[[ReadRun, int], None]
+        self,
+        replica: ReplicaInterface,
+        wake: Callable[[], None],
+        uncover: Callable[[ReadRun, int], None],
+        reply_budget: ReplyBudget,
     ) -> None:
+        self.reply_budget = reply_budget
+        self._awaiting_memory: deque[ReadRun] = deque()
+        """The ready runs whose first reply was too long for the budget, oldest first."""
+        self._resumed: dict[ReadRun, int] = {}
+        """The runs whose turn has come, each with the ticket of the read that is answered whatever its length."""
         self._replica = replica
         self._wake = wake
         self._uncover = uncover
@@ -101,7 +118,7 @@ class ReadExecutor:
             self._wake()
 
     def read_now(self, connection: Client, command: Command, clock_ms: int, *, shared: bool) -> Reply:
-        """Execute `command`, or return `NO_LOCAL_READ` if it is slow or the budget is used up.
+        """Execute `command`, or return `NO_LOCAL_READ` if it is slow or a budget is used up.
 
         Equal reads that are `shared` are executed once, because one change wakes all watchers of a key with the same read.
         """
@@ -117,7 +134,7 @@ class ReadExecutor:
         reply, read_bytes = found
         self._budget_bytes -= read_bytes
         self._spent_bytes[connection] = spent_bytes + read_bytes
-        return reply
+        return NO_LOCAL_READ if self._is_rationed and is_longer(reply, self.reply_budget.short_bytes) else reply
 
     def _read_inline(self, command: Command, clock_ms: int) -> tuple[Reply, int]:
         """Return the reply to `command`, or `NO_LOCAL_READ` if it is slow, and the bytes that it read."""
@@ -153,12 +170,14 @@ class ReadExecutor:
         self._budget_bytes = READ_BYTES_PER_ITERATION
         self._spent_bytes.clear()
         self._shared.clear()
-        return bool(self._parked or self._awaiting_expiry or self._ready)
+        return bool(self._parked or self._awaiting_expiry or self._ready or self._awaiting_memory)
 
     def serve(self, now_ms: int) -> None:
         """Execute as many reads as the budget allows."""
         if self._parked:
             self._unpark()
+        if self._awaiting_memory:
+            self._resume_awaiting_memory()
         if self._awaiting_expiry and self._replica.applied_index != self._awaiting_expiry_at:
             for reads in self._awaiting_expiry:
                 reads.awaits_expiry = False
@@ -176,6 +195,42 @@ class ReadExecutor:
             parked = self._parked.pop(connection)
             self._ready[self._carried_over : self._carried_over] = parked
             self._carried_over += len(parked)
+
+    @property
+    def _is_rationed(self) -> bool:
+        return self.reply_budget.is_tight or self.reply_budget.has_readers
+
+    def _resume_awaiting_memory(self) -> None:
+        waiting = self._awaiting_memory
+        running = {
+            reads: ticket
+            for reads, ticket in self._resumed.items()
+            if reads.ticket == ticket and not (reads.finished or reads.connection.output_full)
+        }
+        if len(running) < len(self._resumed):
+            self._wake()  # the server counts a reply at the end of the iteration
+        else:
+            while waiting and (
+                waiting[0].finished or (len(running) < RESUMED_READS and not self.reply_budget.is_tight)
+            ):
+                reads = waiting.popleft()
+                reads.awaits_memory = False
+                if not reads.finished:
+                    running[reads] = reads.ticket
+                    self._wake()
+        self._resumed, self.reply_budget.has_readers = running, bool(waiting)
+
+    def _ration(self, reads: ReadRun, replies: list[Reply]) -> bool:
+        """Drop the last of `replies` if it must wait for the budget. Return whether any is left."""
+        is_resumed = self._resumed.get(reads) == reads.ticket
+        if is_resumed or not is_longer(replies[-1], self.reply_budget.short_bytes):
+            return True
+        replies.pop()
+        if not replies and not reads.finished:
+            reads.awaits_memory = self.reply_budget.has_readers = True
+            self._awaiting_memory.append(reads)
+            self._wake()
+        return bool(replies)
 
     def _execute_ready(self, now_ms: int) -> None:
         """Execute ready runs within this loop iteration's budget. Runs that got nothing go first in the next.
@@ -204,6 +259,7 @@ class ReadExecutor:
 
     def _execute_some(self, ready: list[ReadRun], reserve_bytes: int) -> int:
         """Execute `ready` until only `reserve_bytes` of the budget remain. Return how many runs were served."""
+        is_rationed = self._is_rationed
         for served, reads in enumerate(ready):
             if self._budget_bytes <= reserve_bytes:
                 return served
@@ -214,6 +270,7 @@ class ReadExecutor:
                 or reads.in_background
                 or reads.early
                 or not reads.commands
+                or is_rationed
             ):
                 self._execute(reads)
             else:
@@ -244,16 +301,17 @@ class ReadExecutor:
         machine = self._replica.machine
         before = machine.read_bytes
         commands = self._checked_for_expiry(reads) if reads.early else reads.commands
-        replies = (
-            []
-            if commands[0].slow
-            else self._read(commands, reads.clock_ms, before + READ_BYTES_PER_CLIENT - spent_bytes)
-        )
+        max_bytes = READ_BYTES_PER_CLIENT - spent_bytes
+        if is_rationed := self._is_rationed:
+            max_bytes = min(max_bytes, self.reply_budget.short_bytes)
+        replies = [] if commands[0].slow else self._read(commands, reads.clock_ms, before + max_bytes)
         read_bytes = machine.read_bytes - before
         self._budget_bytes -= read_bytes
         self._spent_bytes[connection] = connection.read_bytes = spent_bytes + read_bytes
         if not replies:
             self._execute_slow(reads, commands[0])
+        elif is_rationed and not self._ration(reads, replies):
+            return
         elif reads.early:
             self._answer_early(reads, replies, machine.applied_index)
         else:
@@ -280,7 +338,8 @@ class ReadExecutor:
         def done(reply: Reply) -> None:
             self._slow_running.remove(running)
             reads.in_background = False
-            self._answer_early(reads, [reply], index)
+            if not self._is_rationed or self._ration(reads, [reply]):
+                self._answer_early(reads, [reply], index)
             self._wake()
 
         self._slow_running.append(running)

@@ -18,7 +18,7 @@ class ReadRun(Struct, eq=False):
     `in_background` is set while the first read waits for another thread or runs there. TTLs are computed from
     `clock_ms`, or from the state's time if that is 0. `early` says that the state may still hold what has expired by
     `clock_ms`, and `awaits_expiry` that the first read depends on it. `covered` says that a write stands in for the
-    read index.
+    read index. `awaits_memory` is set while the first read waits for the reply budget.
     """
 
     connection: Client
@@ -32,6 +32,7 @@ class ReadRun(Struct, eq=False):
     early: bool = False
     awaits_expiry: bool = False
     covered: bool = False
+    awaits_memory: bool = False
 
     @property
     def least(self) -> Index:
@@ -52,7 +53,7 @@ class ReadRun(Struct, eq=False):
             self.before = None
         connection = self.connection
         held = self.in_background or self.awaits_expiry or connection.closed or connection.output_full
-        return not (held or connection.reads_paused) and bool(self.commands)
+        return not (held or self.awaits_memory or connection.reads_paused) and bool(self.commands)
 
     def answer(self, replies: list[Reply]) -> None:
         """Answer the first reads with `replies`."""

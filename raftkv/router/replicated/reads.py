@@ -27,6 +27,7 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.raft.types import Index, NodeId
 from raftkv.router.consistency import LINEARIZABLE, Freshness, Level
 from raftkv.router.interfaces import ClockInterface, ReplicaInterface, RouterSettings
+from raftkv.router.overload.reply_budget import ReplyBudget
 from raftkv.router.replicated.read_execution import NO_LOCAL_READ, ReadExecutor
 from raftkv.router.replicated.read_index import ReadIndexes, Round
 from raftkv.router.replicated.read_run import ReadRun
@@ -59,7 +60,7 @@ class ReadScheduler:
         self._replica = replica
         self._settings = settings
         self.indexes = ReadIndexes(replica, settings, send, seed, clock_ms)
-        self.executor = ReadExecutor(replica, wake, self._uncover)
+        self.executor = ReadExecutor(replica, wake, self._uncover, ReplyBudget(settings.reply_budget_bytes))
         self._clock_ms = clock_ms
         self._clock = clock
         self.active = False
@@ -252,10 +253,10 @@ class ReadScheduler:
             reads.fail(failure)
 
     def fail_hopeless(self, failure: Failure, leader: NodeId | None) -> None:
-        """Fail the reads that would delay a shutdown: those of clients with full output and, without a leader, all that
-        wait for the state."""
+        """Fail the reads that would delay a shutdown: those that wait for a client to read and, without a leader, all
+        that wait for the state."""
         for reads in self.executor.all_ready():
-            if reads.connection.output_full:
+            if reads.connection.output_full or reads.awaits_memory:
                 reads.fail(failure)
         if leader is None:
             for reads in self._waiting():

@@ -1,0 +1,111 @@
+"""`ReplyBudget`: one budget for the long replies that clients have yet to read.
+
+The server reports what each client holds. The size of a reply is known only once it exists, so the budget has levels:
+
+=========  ======================  ==================================================================================
+level      held                    effect
+=========  ======================  ==================================================================================
+tight      the budget              A read with a long reply is undone, and waits (`replicated.read_execution`).
+exhausted  twice the budget        Writes that return stored values wait too. Only they and pushes can get this far.
+=========  ======================  ==================================================================================
+
+While anything waits, the server is quicker to disconnect a client that holds part of the budget and reads nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from raftkv.kv.replies import Named, Pairs, Reply, SetReply
+from raftkv.router.overload.limits import ARGUMENT_BYTES, RESERVE_PARTS, SHORT_BYTES
+
+
+class Writer(Protocol):
+    """A connection whose next write waits for the budget."""
+
+    closed: bool
+
+    @property
+    def has_writes_in_flight(self) -> bool: ...
+
+    def mark_dirty(self) -> None: ...
+
+
+class ReplyBudget:
+    """The unread replies of a node's clients, which should stay below `max_bytes`."""
+
+    __slots__ = (
+        "_held", "_held_bytes", "_max_bytes", "_resumed", "has_readers", "is_exhausted", "is_tight", "writers",
+    )  # fmt: skip
+
+    def __init__(self, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
+        self._held: dict[int, int] = {}
+        self._held_bytes = 0
+        self.is_tight = self.is_exhausted = False
+        self.has_readers = False
+        """Whether reads are waiting."""
+        self.writers: dict[Writer, None] = {}
+        """The connections whose writes are waiting, oldest first."""
+        self._resumed: Writer | None = None
+
+    def hold(self, connection_id: int, size: int) -> None:
+        """Charge a client for the most that it has had unread, because a reply is freed only when all of it is sent.
+
+        No client counts for more than half, so that it cannot keep the others waiting by itself.
+        """
+        before, size = self._held.get(connection_id, 0), min(size, self._max_bytes // 2)
+        if size > before:
+            self._held[connection_id] = size
+            self._add(size - before)
+
+    def release(self, connection_id: int) -> None:
+        """End the charge of a client that has read its replies, or has gone."""
+        self._add(-self._held.pop(connection_id, 0))
+
+    def _add(self, size: int) -> None:
+        self._held_bytes += size
+        self.is_tight = self._held_bytes >= self._max_bytes
+        self.is_exhausted = self._held_bytes >= 2 * self._max_bytes
+
+    def is_in_the_way(self, connection_id: int) -> bool:
+        """Return whether others wait for what this client holds."""
+        return connection_id in self._held and (self.has_readers or self.is_exhausted)
+
+    @property
+    def short_bytes(self) -> int:
+        """The longest reply that need not wait: a share of what is left before the budget is exhausted."""
+        return max((2 * self._max_bytes - self._held_bytes) // RESERVE_PARTS, SHORT_BYTES)
+
+    def resume_writer(self) -> bool:
+        """Let the oldest waiting write go on, once the reply to the previous one has been counted.
+
+        Call it once in each loop iteration while there are `writers`. Return whether it needs another iteration soon.
+        """
+        if self._resumed is not None:
+            if not self._resumed.closed and self._resumed.has_writes_in_flight:
+                return False
+            self._resumed = None  # this iteration delivers its reply
+        elif self.is_exhausted:
+            return False
+        else:
+            self._resumed = writer = next(iter(self.writers))
+            del self.writers[writer]
+            writer.mark_dirty()
+        return True
+
+
+def is_longer(reply: Reply, size: int) -> bool:
+    """Return whether `reply` takes more than `size` bytes of memory. The work depends on `size`, not on the reply."""
+    parts: list[object] = [reply]
+    while parts and size >= 0:
+        part = parts.pop()
+        if isinstance(part, bytes):
+            size -= len(part)
+        elif isinstance(part, SetReply):
+            parts.append(part.members)
+        elif isinstance(part, Pairs | Named):
+            parts.append(part.pairs)
+        elif isinstance(part, list | tuple | dict) and (size := size - ARGUMENT_BYTES * len(part)) >= 0:
+            parts += part.items() if isinstance(part, dict) else part
+    return size < 0

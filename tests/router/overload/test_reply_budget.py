@@ -1,0 +1,136 @@
+"""Long replies wait while other clients have left theirs unread, and short ones do not."""
+
+import pytest
+
+from raftkv.kv.replies import Named, Pairs, SetReply
+from raftkv.router.frontend.stopping import STOPPING
+from raftkv.router.overload.limits import RESUMED_READS, SHORT_BYTES
+from raftkv.router.overload.reply_budget import ReplyBudget, is_longer
+from tests.router.harness import RouterHarness
+
+BUDGET = 1 << 20
+LONG = bytes(SHORT_BYTES + 1)
+PAUSED = (101, 102, 103, 104)
+
+
+@pytest.fixture
+def node():
+    """A leader with a long and a short value, and the connections 1 to 5."""
+    node = RouterHarness(reply_budget_bytes=BUDGET)
+    node.lead()
+    node.ask([b"MSET", b"long", LONG, b"short", b"v"])
+    settle(node)
+    node.replies.clear()
+    for number in range(2, 6):
+        node.router.open(number, "127.0.0.1:50002")
+    return node
+
+
+def settle(node):
+    for _ in range(8):
+        node.flush()
+        node.commit()
+        if node.router.requests.reads.indexes.is_asking:
+            node.confirm()
+
+
+def hold(node, clients):
+    for number in PAUSED[:clients]:
+        node.router.reply_budget.hold(number, BUDGET)
+
+
+def release(node):
+    for number in PAUSED:
+        node.router.reply_budget.release(number)
+    settle(node)
+
+
+def test_one_client_cannot_use_up_the_budget(node):
+    hold(node, 1)
+    node.ask("GET long")
+    settle(node)
+    assert node.answers() == [LONG]
+
+
+def test_a_long_read_waits_in_its_pipeline_while_short_requests_are_served(node):
+    hold(node, 2)
+    node.ask("GET short", "GET long", "GET short")
+    node.ask("STRLEN long", "GETDEL short", connection=2)
+    settle(node)
+    assert (node.answers(), node.answers(2)) == ([b"v"], [len(LONG), b"v"])
+    release(node)
+    assert node.answers() == [b"v", LONG, None]
+
+
+def test_a_single_request_waits_too_and_does_not_time_out(node):
+    hold(node, 2)
+    node.router.submit_each([(1, [b"GET", b"long"])], node.now_ms)
+    settle(node)
+    node.pass_time(10 * node.settings.timeout_ms)
+    assert not node.answers()
+    release(node)
+    assert node.answers() == [LONG]
+
+
+def test_slow_reads_wait_and_resume_a_few_at_a_time_in_order(node):
+    hold(node, 2)
+    for number in range(1, 6):
+        node.ask("KEYS *", connection=number)
+    settle(node)
+    while node.replica.slow:
+        node.replica.slow.pop(0)[1]([LONG])
+    node.router.closed(1)
+    settle(node)
+    assert (node.replies, node.replica.slow) == ({}, [])
+    release(node)
+    while node.replica.slow:
+        assert len(node.replica.slow) <= RESUMED_READS
+        node.replica.slow.pop(0)[1]([LONG])
+        settle(node)
+    assert list(node.replies.items()) == [(number, [[LONG]]) for number in range(2, 6)]
+    assert not node.router.reply_budget.has_readers
+
+
+def test_writes_that_return_values_wait_once_the_budget_is_exhausted(node):
+    hold(node, 4)
+    node.router.submit_each([(number, [b"GETEX", b"long"]) for number in (1, 2)], node.now_ms)
+    node.ask("INCR count", "GET short", connection=3)
+    settle(node)
+    assert node.replies == {3: [1, b"v"]}
+    release(node)
+    assert (node.answers(1), node.answers(2)) == ([LONG], [LONG])
+
+
+def test_waiting_requests_do_not_delay_a_shutdown(node):
+    hold(node, 4)
+    node.ask("GET long")
+    node.ask("GETEX long", connection=2)
+    settle(node)
+    for elapsed_ms in (0, 60_000):
+        node.router.drain(elapsed_ms)
+        node.flush()
+    assert (node.answers(1), node.answers(2)) == ([STOPPING], [STOPPING])
+
+
+def test_a_charge_lasts_until_the_whole_reply_is_read():
+    budget = ReplyBudget(100)
+    for client, size in ((1, 50), (2, 50), (1, 1)):
+        budget.hold(client, size)
+    assert budget.is_tight
+    budget.release(1)
+    assert not budget.is_tight
+
+
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        lambda value: value,
+        lambda value: [1, [value]],
+        lambda value: {b"field": value},
+        lambda value: SetReply([value]),
+        lambda value: Pairs([(b"field", value)]),
+        lambda value: Named([(b"field", [value])]),
+    ],
+)
+def test_nested_replies_are_measured(wrap):
+    assert (is_longer(wrap(b"v"), 1000), is_longer(wrap(bytes(1001)), 1000)) == (False, True)
