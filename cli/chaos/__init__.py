@@ -16,5 +16,6 @@
     checker      turns the history and the nodes' logs into findings
     corruption   fault: corrupt a byte of the WAL
     disk_full    fault: fill a small tmpfs
+    exhaustion   faults: take the file descriptors, pause in long replies
     fsync_fault  fault: fail fsync with strace
 """

@@ -33,6 +33,7 @@ from raftkv.errors import ReplyError, StorageError
 from raftkv.testing.fault_proxy import Impairment, Links, Pair
 from raftkv_cli.chaos.checker import InjectedCorruption
 from raftkv_cli.chaos.disk_full import SmallDisk
+from raftkv_cli.chaos.exhaustion import pause_readers, take_descriptors
 from raftkv_cli.chaos.membership import MemberChange, Removal, Replacement
 from raftkv_cli.chaos.nodes import Members
 
@@ -69,6 +70,8 @@ class Kind(enum.StrEnum):
     FILL_DISK = "fill disk"
     CORRUPT_LOG = "corrupt log"
     FAIL_FSYNC = "fail fsync"
+    TAKE_DESCRIPTORS = "take file descriptors"
+    PAUSE_READERS = "pause readers"
 
 
 class Change(enum.StrEnum):
@@ -115,6 +118,17 @@ def with_changes(seed: int, actions: Iterable[Action]) -> Iterator[Action]:
 
 Undo = Callable[[], bool]
 """Undoes an action. It is polled until it returns True."""
+
+
+def _at_once(*steps: Callable[[], None]) -> Undo:
+    """Return an `Undo` that needs no polling."""
+
+    def undo() -> bool:
+        for step in steps:
+            step()
+        return True
+
+    return undo
 
 
 class Nemesis:
@@ -179,6 +193,8 @@ class Nemesis:
             Kind.FILL_DISK: self._fill_disk,
             Kind.CORRUPT_LOG: self._corrupt,
             Kind.FAIL_FSYNC: self._fail_fsync,
+            Kind.TAKE_DESCRIPTORS: self._take_descriptors,
+            Kind.PAUSE_READERS: self._pause_readers,
             Change.REMOVE_AND_ADD: lambda rng: self._change(rng, Removal),
             Change.WIPE_AND_REPLACE: lambda rng: self._change(rng, Replacement),
         }
@@ -288,11 +304,7 @@ class Nemesis:
             return None
         self._members.pause(name)
 
-        def resume() -> bool:
-            self._members.resume(name)
-            return True
-
-        return resume
+        return _at_once(lambda: self._members.resume(name))
 
     def _stop(self, rng: random.Random, leading: bool) -> Undo | None:
         name = self._target(rng, leading)
@@ -320,11 +332,7 @@ class Nemesis:
     def _impair(self, impairment: Impairment, pairs: list[Pair]) -> Undo:
         self._links.impose(impairment, pairs)
 
-        def lift() -> bool:
-            self._links.lift(impairment)
-            return True
-
-        return lift
+        return _at_once(lambda: self._links.lift(impairment))
 
     def _isolate_leader(self, rng: random.Random) -> Undo | None:
         leader = self._members.leader()
@@ -444,6 +452,25 @@ class Nemesis:
             return True
 
         return release
+
+    # Resources.
+
+    def _take_descriptors(self, rng: random.Random) -> Undo | None:
+        members = self._members
+        if not (names := [name for name in members.up if members.serves(name)]):
+            return None
+        name = rng.choice(names)
+        give_back = take_descriptors(members.nodes.running[name])
+        members.without_descriptors.add(name)
+        return _at_once(give_back, lambda: members.without_descriptors.discard(name))
+
+    def _pause_readers(self, rng: random.Random) -> Undo | None:
+        if not (names := self._members.up):
+            return None
+        try:
+            return _at_once(pause_readers(self._members.nodes.spec(rng.choice(names)).client))
+        except OSError:  # the node is starting
+            return None
 
     # Membership.
 

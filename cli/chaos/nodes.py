@@ -49,6 +49,7 @@ class Members:
         """The deadline by which each node with a failed fsync must have exited."""
         self.unharmed: set[str] = set()
         """The nodes that made no fsync call during their latest fsync fault."""
+        self.without_descriptors: set[str] = set()
         self.changing: set[str] = set()
         """The nodes that are being removed or replaced, and do not vote again yet."""
         self.leaving: set[str] = set()
@@ -71,7 +72,7 @@ class Members:
         """The running nodes that have no active process fault."""
         self.check_exits()
         hit = self.down | self._paused.keys() | self._stopping.keys() | self._failing.keys() | self.changing
-        return [name for name in self.names if name not in hit]
+        return [name for name in self.names if name not in hit | self.without_descriptors]
 
     def start(self, name: str) -> None:
         """Start a node, unless it is running."""

@@ -24,6 +24,7 @@ from raftkv.testing.fault_proxy import Links
 from raftkv_cli.chaos import fsync_fault
 from raftkv_cli.chaos.checker import FAILED_FSYNC, LogEvent, errors_in_log, misreported_corruption, recoveries
 from raftkv_cli.chaos.disk_full import SmallDisk
+from raftkv_cli.chaos.exhaustion import descriptor_problem
 from raftkv_cli.chaos.nemesis import Action, Change, Fault, Kind, Nemesis, draw
 from raftkv_cli.chaos.nodes import Members
 from raftkv_cli.devcluster.processes import HOST, Nodes, Ports, plan
@@ -144,7 +145,11 @@ class Phases(ABC, Generic[_Report]):
     def _inject_faults(self, members: Members, succeeded: Callable[[], int]) -> Nemesis:
         """Run the fault phase. `succeeded` returns the number of operations that have been answered so far."""
         self._nemesis = nemesis = Nemesis(members, self._links, self._disk, members.names[-1], self._injected)
-        problems = {Kind.FILL_DISK: self._disk.problem, Kind.FAIL_FSYNC: fsync_fault.unsupported_reason()}
+        problems = {
+            Kind.FILL_DISK: self._disk.problem,
+            Kind.FAIL_FSYNC: fsync_fault.unsupported_reason(),
+            Kind.TAKE_DESCRIPTORS: descriptor_problem(),
+        }
         self._skipped += [f"{kind}: {problem}" for kind, problem in problems.items() if problem is not None]
         kinds = [kind for kind in Kind if problems.get(kind) is None]
         began = time.monotonic()

@@ -112,6 +112,16 @@ def test_a_node_whose_fsync_fails_stops_and_comes_back(tmp_path: Path) -> None:
     assert report.recoveries == {"stopped after a failed fsync": 3}
 
 
+@pytest.mark.exhaustive
+@pytest.mark.skipif(sys.platform != "linux", reason="this Python has no prlimit")
+def test_nodes_outlast_descriptor_shortages_and_paused_readers(tmp_path: Path) -> None:
+    actions = [Action(Kind.TAKE_DESCRIPTORS, choice, 6.0, 6.0) for choice in (1, 5, 0)]
+    actions.append(Action(Kind.PAUSE_READERS, 1, 3.0, 3.0))
+    report = one_at_a_time(Settings(seed=4, seconds=200.0, min_rate=1.0), tmp_path, actions).run()
+    assert report.findings == []
+    assert report.faults == {str(Kind.TAKE_DESCRIPTORS): 3, str(Kind.PAUSE_READERS): 1}
+
+
 @pytest.mark.long
 def test_an_interrupted_run_waits_for_no_node_that_hangs(tmp_path: Path) -> None:
     """Ctrl-C while two of three nodes are paused: nobody acknowledges what the writers still wait for."""
