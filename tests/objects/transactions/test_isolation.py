@@ -130,6 +130,23 @@ def test_each_further_object_costs_the_same_number_of_reads(client, monkeypatch,
     assert sent[20:] == [3] * 40
 
 
+def test_a_further_dict_is_checked_at_each_read_only_if_its_item_can_expire(client, monkeypatch):
+    dicts = [ReplicatedDict(client, f"dict {number}") for number in range(30)]
+    for items in dicts:
+        items.set("a", 1, ttl=3600 if items is dicts[20] else None)
+    dicts[21].set("b", 1, ttl=3600)
+    sent, send = [], Binding._send
+    monkeypatch.setattr(Binding, "_send", lambda *args: sent.append(args[2]) or send(*args))
+
+    def work(t):
+        assert [items.using(t)["a"] for items in dicts] == [1] * 30
+        assert (dicts[21].using(t)["b"], len(dicts[22].using(t)), dicts[0].using(t).get("b")) == (1, 1, None)
+
+    client.transact(work)
+    checked = {args[1].decode() for args in sent[-1] if args[0] == b"HLEN"}
+    assert [items.name for items in dicts[20:] if items.name in checked] == ["dict 20", "dict 21", "dict 22"]
+
+
 @pytest.mark.parametrize("changed", [0, 19, 25])
 def test_a_large_snapshot_notices_a_change_of_any_of_its_objects(client, changed):
     dicts = [ReplicatedDict(client, f"dict {number}") for number in range(27)]
