@@ -13,6 +13,8 @@ It runs in the client, on ordinary commands. docs/internals/file-system.md expla
     local_tree.py   the local files of an upload
     operands.py     refuses spellings that would mean another file
     transaction.py  changes that are committed together
+    batches.py      commits the files of one call several at a time
+    prefetch.py     reads the small files of one call many at a time
     operations.py   what each operation does to the tree
     checkpoints.py  where checkpoints are, and what their operations do
     attempts.py     repeats an operation until no other client interferes

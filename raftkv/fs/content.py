@@ -15,11 +15,11 @@ import os
 import threading
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import Final, NamedTuple, TypeVar
 
 import xxhash
@@ -224,8 +224,10 @@ class Content:
         return pieces
 
     def _fetch(self, pieces: list[_Piece]) -> list[memoryview]:
+        return self._verified(pieces, self._store.read_anywhere((piece.request for piece in pieces), self.index))
+
+    def _verified(self, pieces: list[_Piece], replies: Iterable[bytes | None]) -> list[memoryview]:
         parts = []
-        replies = self._store.read_anywhere((piece.request for piece in pieces), self.index)
         for piece, stored in zip(pieces, replies, strict=True):
             data = piece.verified(stored)
             if data is None:  # the leader has the last word
@@ -237,3 +239,18 @@ class Content:
                 raise path_error(errno.EIO, self._path, f"{chunk} {fault}")
             parts.append(data)
         return parts
+
+
+def read_together(contents: Sequence[Content]) -> Iterator[tuple[Content, bytes]]:
+    """Yield each of `contents`, which are small and from one draft, with its bytes. Several share a round trip."""
+    batch: dict[Content, list[_Piece]] = {}
+    size_bytes = 0
+    for content in contents:
+        batch[content] = content._pieces(0, content.entry.size)
+        size_bytes += content.entry.size
+        if size_bytes >= _BATCH_BYTES or content is contents[-1]:
+            requests = [piece.request for pieces in batch.values() for piece in pieces]
+            replies = iter(content._store.read_anywhere(requests, content.index))
+            for one, pieces in batch.items():
+                yield one, b"".join(one._verified(pieces, islice(replies, len(pieces))))
+            batch, size_bytes = {}, 0

@@ -34,7 +34,9 @@ from raftkv.fs.leases import expire
 from raftkv.fs.paths import ROOT, decode_name, encode_name, is_root, lineage, name_of, parent_of, path_error
 from raftkv.fs.store import Store, Words
 
-_NARROW_KEYS: Final = 64
+NARROW_KEYS: Final = 64
+"""The most keys that a narrow draft watches."""
+_ROOT_MARKER: Final = marker_key(ROOT)
 
 
 class Blocked(Exception):
@@ -51,6 +53,7 @@ class Draft:
     Attributes:
         wide: Whether it conflicts with every commit.
         consistent: Whether no commit of several changes has come between its reads.
+        has_independent_changes: Whether its changes stand for separate commits, which readers may see apart.
         index: A log index that covers its reads.
         displaced: The locations that it has removed, or to which it has moved or restored a file.
         copied_to: The locations to which it has copied a file.
@@ -60,6 +63,7 @@ class Draft:
     def __init__(self, store: Store, *, passes_gate: bool, read_only: bool = False) -> None:
         self.wide = False
         self.consistent = True
+        self.has_independent_changes = False
         self.index = 0
         self.displaced: set[str] = set()
         self.copied_to: set[str] = set()
@@ -70,6 +74,7 @@ class Draft:
         self._start: dict[bytes, int] = {}
         self._watches: dict[bytes, int] = {}
         self._stored: dict[str, Entry | None] = {}
+        self._known_with_parents: set[str] = set()
         self._listed: dict[str, list[str]] = {}
         self._changes: defaultdict[str, dict[str, Entry | None]] = defaultdict(dict)
         """The new entries by directory and location."""
@@ -102,18 +107,19 @@ class Draft:
         return replies
 
     def _read_with_revisions(self, commands: Sequence[Words], watch: Sequence[bytes]) -> list[Any]:
-        self.wide |= len(self._watches) + len(watch) > _NARROW_KEYS
+        self.wide |= len(self._watches) + len(watch) > NARROW_KEYS
         first = not self._start
-        fixed = [VERSION, EPOCH, GATE, marker_key(ROOT)] if first else []
-        keys = [*fixed, *([] if self.wide else watch)]
+        fixed = (
+            [] if not first else [JOURNAL, EPOCH] if self._read_only else [JOURNAL, EPOCH, VERSION, GATE, _ROOT_MARKER]
+        )
+        keys = [*fixed, *([] if self.wide or self._read_only else watch)]
         before: list[Words] = [(b"RAFTKV.REVISIONS", *keys)] if keys else []
-        if first:
-            before += (b"EXISTS", JOURNAL), (b"EXISTS", GATE)
         *replies, (epoch, self.index) = self._store.read([*before, *commands, (b"RAFTKV.REVISIONS", EPOCH, VERSION)])
         revisions = dict(zip(keys, replies[0], strict=True)) if keys else {}
         if first:
-            if replies[1] or (replies[2] and not self._passes_gate):
-                raise Blocked(by_gate=not replies[1])
+            has_journal = revisions[JOURNAL] >= 0  # only a missing key has a negative revision
+            if has_journal or (not self._passes_gate and revisions[GATE] >= 0):
+                raise Blocked(by_gate=not has_journal)
             self._start = {key: revisions.pop(key) for key in fixed}
         self._watches = revisions | self._watches
         self.consistent &= epoch == self._start[EPOCH]
@@ -128,19 +134,33 @@ class Draft:
 
     def load(self, locations: Iterable[str], *, with_parents: bool = True, listing: Iterable[str] = ()) -> None:
         """Read the entries at `locations` and in the directories `listing`, unless they are known already."""
+        locations = [location for location in locations if location not in self._known_with_parents]
         if with_parents:
-            locations = (above for location in locations for above in lineage(location))
+            locations = [above for location in locations for above in lineage(location)]
         entries = [location for location in dict.fromkeys(locations) if not self._is_known(location)]
         directories = [location for location in listing if location not in self._listed]
-        if not entries and not directories:
-            return
+        if entries or directories:
+            self._fetch(entries, directories)
+        if with_parents:
+            self._known_with_parents.update(locations)
+
+    def _fetch(self, entries: list[str], directories: list[str]) -> None:
         self.wide |= bool(directories)
-        commands: list[Words] = [(b"HGET", directory_key(parent_of(one)), encode_name(name_of(one))) for one in entries]
+        siblings: defaultdict[str, list[str]] = defaultdict(list)
+        for location in entries:
+            siblings[parent_of(location)].append(location)
+        parts = [
+            (parent, whole[start : start + NARROW_KEYS])
+            for parent, whole in siblings.items()
+            for start in range(0, len(whole), NARROW_KEYS)
+        ]
+        commands = [_lookup(parent, part) for parent, part in parts]
         commands += [(b"HGETALL", directory_key(one)) for one in directories]
         replies = self._read(commands, [*map(marker_key, entries)])
-        for location, data in zip(entries, replies, strict=False):
-            self._stored[location] = None if data is None else decode_entry(data, location)
-        for directory, fields in zip(directories, replies[len(entries) :], strict=True):
+        for (_, part), reply in zip(parts, replies, strict=False):
+            for location, data in zip(part, reply if len(part) > 1 else [reply], strict=True):
+                self._stored[location] = None if data is None else decode_entry(data, location)
+        for directory, fields in zip(directories, replies[len(parts) :], strict=True):
             children = self._listed[directory] = [f"{directory}/{decode_name(name)}" for name in fields]
             for location, data in zip(children, fields.values(), strict=True):
                 self._stored.setdefault(location, decode_entry(data, location))
@@ -238,12 +258,13 @@ class Draft:
         for location in [ROOT] if self.wide else changes:
             commands += journal.touch(marker_key(location))
         parents = sum(bool(new and new.is_directory and not self._stored.get(at)) for at, new in changes.items())
-        if self.wide or len(changes) - parents > 1:  # a file and its new parents cannot be seen apart
+        are_several = len(changes) - parents > 1  # a file and its new parents cannot be seen apart
+        if self.wide or (are_several and not self.has_independent_changes):
             commands.append((b"INCR", EPOCH))
         if self.wide:
             watches = {VERSION: self._start[VERSION]}
         else:
-            watches = self._watches | {key: self._start[key] for key in (GATE, marker_key(ROOT))}
+            watches = self._watches | {key: self._start[key] for key in (GATE, _ROOT_MARKER)}
         journal.commit(self._store, commands, [one for one in self._uploads if references[one.blob]], watches)
         return True
 
@@ -258,6 +279,11 @@ class Draft:
                 expire(key) for key, count in zip(dropped, counts, strict=True) if int(count or 0) <= dropped[key]
             ]
         return commands
+
+
+def _lookup(directory: str, locations: list[str]) -> Words:
+    names = [encode_name(name_of(location)) for location in locations]
+    return b"HMGET" if len(names) > 1 else b"HGET", directory_key(directory), *names
 
 
 def _entry_commands(changes: dict[str, Entry | None]) -> list[Words]:

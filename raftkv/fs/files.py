@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Final
 from fsspec.spec import AbstractBufferedFile
 
 from raftkv.fs import operations, unclosed
+from raftkv.fs.batches import Batch
 from raftkv.fs.claims import Claim, Displaced
 from raftkv.fs.content import Content, Upload
 from raftkv.fs.draft import Draft
@@ -37,11 +38,21 @@ class Reader(AbstractBufferedFile):  # type: ignore[misc]
         self._lease = content.lease()
         self._details = details
         self._options = options
+        self._ahead_bytes = None if options.get("block_size") or "cache_type" in options else 0
+        """How far it reads ahead; None if the program has chosen the cache."""
         super().__init__(fs, details["name"], "rb", **options)
 
     def _fetch_range(self, start: int, end: int) -> bytes:
         self._lease.keep()
         return self._content.read(start, end)
+
+    def _adapt_read_ahead(self, length: int) -> None:
+        """Read further ahead while reads are in sequence, and not at all after a jump."""
+        cache, end = self.cache, self.loc + length
+        if self._ahead_bytes is not None and not cache.start <= self.loc <= end <= cache.end:
+            continues = cache.end > 0 and cache.start <= self.loc <= cache.end + CHUNK_BYTES
+            self._ahead_bytes = min(max(4 * self._ahead_bytes, CHUNK_BYTES), self.blocksize) if continues else 0
+            cache.blocksize = self._ahead_bytes + -end % CHUNK_BYTES  # a chunk is fetched whole anyway
 
     def readline(self, size: int | None = -1) -> bytes:
         """Return the next line, or at most `size` bytes of it."""
@@ -64,6 +75,7 @@ class Reader(AbstractBufferedFile):  # type: ignore[misc]
         left = max(self.size - self.loc, 0)
         length = left if length is None or length < 0 else min(length, left)
         if length < self.blocksize:
+            self._adapt_read_ahead(length)
             return bytes(super().read(length))
         data = self._fetch_range(self.loc, self.loc + length)  # the cache would only copy it
         self.loc += length
@@ -100,18 +112,25 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
     It is discarded instead if a write has failed, or if its ``with`` block ends with an exception. `unclosed` closes it
     if the program does not. It then replaces a file only if something was written to it, and no later writer has.
     It must also still have its `Claim` to the path, at which it `found` an entry or None.
-    Without `autocommit` or a transaction, `commit` must follow `close`.
+    Without `autocommit` or a transaction, `commit` must follow `close`. With a `batch`, that commits it.
     """
 
     closed: bool
     drops_writes = False
 
     def __init__(
-        self, fs: Any, path: str, mode: Mode, found: Entry | None, within: Transaction | None, autocommit: bool
+        self,
+        fs: Any,
+        path: str,
+        mode: Mode,
+        found: Entry | None,
+        within: Transaction | None,
+        autocommit: bool,
+        batch: Batch | None = None,
     ) -> None:
         self._upload = Upload(fs._store)
         self._change: Change | None = self._writing(path, mode)
-        self._within = within
+        self._within, self._batch = within, batch
         self._process = os.getpid()
         self._handling = sys.exception()
         self._failed = False
@@ -220,9 +239,15 @@ class Writer(AbstractBufferedFile):  # type: ignore[misc]
         self.close()
         change, self._change = self._change, None
         if change is not None and self._process == os.getpid():
-            commit_changes(self.fs._store, [change])
-            if self.mode != "ab":
-                self._target.newest = max(self._target.newest, self._claim.serial)
+            change = change._replace(committed=self._note_commit)
+            if self._batch is None:
+                commit_changes(self.fs._store, [change])
+            else:
+                self._batch.add(change)
+
+    def _note_commit(self) -> None:
+        if self.mode != "ab":
+            self._target.newest = max(self._target.newest, self._claim.serial)
 
     def discard(self) -> None:
         """Close the file and delete its content, unless that was committed. This fails the file's transaction."""

@@ -8,8 +8,10 @@ import os
 import threading
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
 from raftkv.dates import datetime
@@ -26,12 +28,14 @@ except ModuleNotFoundError as error:
 
 from raftkv import hooks
 from raftkv.client.source import portable_of
-from raftkv.fs import attempts, checkpoints, claims, operations, sources, unclosed
+from raftkv.errors import RaftkvError
+from raftkv.fs import attempts, checkpoints, claims, operations, prefetch, sources, unclosed
+from raftkv.fs.batches import Batch
 from raftkv.fs.content import Content
 from raftkv.fs.copies import Copy
 from raftkv.fs.draft import Draft
 from raftkv.fs.files import CompressingWriter, Reader, TextWriter, Writer
-from raftkv.fs.layout import Entry
+from raftkv.fs.layout import CHUNK_BYTES, Entry
 from raftkv.fs.operands import check_operand, check_target
 from raftkv.fs.paths import PROTOCOL, check_length, path_error, split_url
 from raftkv.fs.store import Store
@@ -280,9 +284,37 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         """Return the content of a file, or for several files a dictionary by path."""
         if (name := kwargs.pop("checkpoint", None)) is not None:
             return self.at(name).cat(path, recursive, on_error, **kwargs)
-        if recursive and (files := [one for one in self.expand_path(path, True) if not self.isdir(one)]) != [path]:
-            return super().cat(files, on_error=on_error, **kwargs) if files else {}
+        if recursive and (files := self._without_directories(self.expand_path(path, True))) != [path]:
+            return self._cat_many(files, on_error, kwargs) if files else {}
+        if isinstance(path, list) or (isinstance(path, str) and self._is_pattern(path)):
+            return self._cat_many(path, on_error, kwargs)
         return super().cat(path, on_error=on_error, **kwargs)
+
+    def _without_directories(self, paths: list[str]) -> list[str]:
+        known = prefetch.are_directories(self._read, paths) if self._may_combine({}, "isdir") else [None] * len(paths)
+        return [
+            one for one, found in zip(paths, known, strict=True) if not (self.isdir(one) if found is None else found)
+        ]
+
+    def _cat_many(self, path: Any, on_error: str, options: dict[str, Any]) -> Any:
+        if not self._may_combine(options, "cat_file"):
+            return super().cat(path, on_error=on_error, **options)
+        paths = self.expand_path(path)
+        found: dict[str, Any] = {}
+        with suppress(*(() if on_error == "raise" else (RaftkvError,))):
+            pairs = zip(paths, prefetch.small_files(self._read, paths), strict=True)
+            found.update(pair for pair in pairs if pair[1] is not None)
+        if rest := [one for one in paths if one not in found]:
+            found |= super().cat(rest, on_error=on_error)
+        return {one: found[one] for one in paths if one in found}
+
+    def _may_combine(self, options: dict[str, Any], *methods: str) -> bool:
+        """Return whether a call may handle several files at once, and so bypass `options` and its `methods` for one."""
+        is_own = all(getattr(getattr(self, name), "__func__", None) is getattr(FileSystem, name) for name in methods)
+        return is_own and not options and self._checkpoint is None
+
+    def _may_batch(self, options: dict[str, Any], *methods: str) -> bool:
+        return self._may_combine(options, *methods) and self._active_transaction() is None
 
     def get(
         self,
@@ -296,8 +328,17 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         if (name := kwargs.pop("checkpoint", None)) is not None:
             self.at(name).get(rpath, lpath, recursive, *args, **kwargs)
             return
-        copy = Copy(self, LocalFileSystem(), recursive, args[1] if args[1:] else kwargs.get("maxdepth"))
-        super().get(*copy.plan(rpath, lpath), recursive, *args, **kwargs)
+        copy = Copy(self, LocalFileSystem(), recursive, args[1] if args[1:] else kwargs.pop("maxdepth", None))
+        origins, targets = copy.plan(rpath, lpath)
+        if args or not self._may_combine(kwargs, "get_file", "open", "_open"):
+            super().get(origins, targets, recursive, *args, **kwargs)
+            return
+        for origin, target, data in zip(origins, targets, prefetch.small_files(self._read, origins), strict=True):
+            if data is None:
+                self.get_file(origin, target)
+            else:
+                Path(target).parent.mkdir(parents=True, exist_ok=True)
+                Path(target).write_bytes(data)
 
     def put(
         self,
@@ -311,7 +352,19 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         """Copy files from the local file system."""
         self._check_operands(rpath)
         copy = Copy(LocalFileSystem(), self, recursive, maxdepth)
-        super().put(*copy.plan(lpath, rpath), recursive, callback, **kwargs)
+        origins, targets = copy.plan(lpath, rpath)
+        if callback is not DEFAULT_CALLBACK or not self._may_batch(kwargs, "put_file", "open", "_open", "makedirs"):
+            super().put(origins, targets, recursive, callback, **kwargs)
+            return
+        with Batch(self._store) as batch:
+            for origin, target in zip(map(Path, origins), targets, strict=True):
+                if origin.is_dir():
+                    batch.add(self._as_change(operations.make_directory, target))
+                elif origin.is_file() and origin.stat().st_size <= CHUNK_BYTES:
+                    self._write_whole(self._writable(target), origin.read_bytes(), "wb", None, batch)
+                else:
+                    batch.commit()
+                    self.put_file(str(origin), target)
 
     def put_file(
         self, lpath: Any, rpath: Any, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any
@@ -373,14 +426,23 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         """Write the bytes `value` to a file, or each value of a dictionary to its path."""
         for one in path if isinstance(path, dict) else [path]:
             check_target(self, stringify_path(one))
-        super().pipe(path, value, **kwargs)
+        if not isinstance(path, dict) or not self._may_batch(kwargs, "pipe_file"):
+            super().pipe(path, value, **kwargs)
+            return
+        with Batch(self._store) as batch:
+            for one, data in path.items():
+                self._write_whole(self._writable(one), data, "wb", None, batch)
 
     def pipe_file(self, path: Any, value: Any, mode: str = "overwrite", **kwargs: Any) -> None:
         """Write the bytes `value` to a file. With the `mode` ``create``, the file must not exist."""
         open_mode = _open_mode(mode)
         check_target(self, stringify_path(path))
-        location, within = self._writable(path, kwargs), self._active_transaction()
-        with Writer(self, location, open_mode, None, within, autocommit=True) as file:
+        self._write_whole(self._writable(path, kwargs), value, open_mode, self._active_transaction(), None)
+
+    def _write_whole(
+        self, location: str, value: Any, mode: operations.Mode, within: Transaction | None, batch: Batch | None
+    ) -> None:
+        with Writer(self, location, mode, None, within, autocommit=True, batch=batch) as file:
             file.write(value)
 
     # Changing the tree.
@@ -431,8 +493,11 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     def _change(self, operation: Callable[..., object], *paths: Any, **arguments: Any) -> None:
         """Commit ``operation(draft, *locations, **arguments)``, or add it to the transaction."""
+        self._submit(self._as_change(operation, *paths, **arguments))
+
+    def _as_change(self, operation: Callable[..., object], *paths: Any, **arguments: Any) -> Change:
         locations = [*map(self._writable, paths)]
-        self._submit(Change(lambda draft: operation(draft, *locations, **arguments), locations))
+        return Change(lambda draft: operation(draft, *locations, **arguments), locations)
 
     def _submit(self, change: Change) -> None:
         if (within := self._active_transaction()) is None:
@@ -474,12 +539,18 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         on_error: str | None = None,
         **kwargs: Any,
     ) -> None:
-        """Copy files one at a time. One that vanishes meanwhile is an error, unless `on_error` is ``ignore``."""
+        """Copy files, but not atomically. One that vanishes meanwhile is an error, unless `on_error` is ``ignore``."""
         _refuse_checkpoint(kwargs)
         self._check_operands(path1)
         self._check_operands(path2)
         copy = Copy(self, self, recursive, maxdepth)
-        super().copy(*copy.plan(path1, path2), on_error=on_error or "raise", **kwargs)
+        (origins, targets), on_error = copy.plan(path1, path2), on_error or "raise"
+        if not self._may_batch(kwargs, "cp_file"):
+            super().copy(origins, targets, on_error=on_error, **kwargs)
+            return
+        with Batch(self._store, () if on_error == "raise" else (FileNotFoundError,)) as batch:
+            for origin, target in zip(origins, targets, strict=True):
+                batch.add(self._as_change(operations.copy_entry, origin, target))
 
     def rm_file(self, path: Any) -> None:
         """Remove a file."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from raftkv.client import Client
 from raftkv.client.channel import advance_session, timeout_of
@@ -14,6 +14,9 @@ from raftkv.errors import RaftkvError, WatchFailed
 
 Words = tuple[bytes, ...]
 """A command name and its arguments."""
+
+_MAX_LOCAL_READS: Final = 256
+"""A local read starts again if the node applies a write meanwhile, so a longer one goes to the node."""
 
 
 def _atomic(commands: Iterable[Words], watches: Mapping[bytes, int]) -> AnyCommand:
@@ -29,8 +32,17 @@ def _reads(commands: Iterable[Words]) -> list[AnyCommand]:
     return [Command(words, Kind.READ, as_is) for words in commands]
 
 
+def _read_locally(client: Client[bytes], commands: list[Words]) -> list[Any] | None:
+    """Return the replies from the state of an embedded node that has every acknowledged write; else None."""
+    state = client._local_state() if len(commands) <= _MAX_LOCAL_READS else None
+    found = state.read(commands) if state is not None and state.is_current() else None
+    return None if found is None else found[1]
+
+
 def _send(client: Client[bytes], commands: Sequence[AnyCommand]) -> list[Any]:
     """Send `commands` in pipelines that are short enough for one timeout each."""
+    if len(commands) == 1:
+        return [client.run(commands[0])]
     replies: list[Any] = []
     for start in range(0, len(commands), 1000):
         pipeline = client.pipeline()
@@ -50,6 +62,8 @@ class Store:
         self.lost_files: list[str] = []
         """The failures of files that were never closed, until an operation reports them."""
         self._backend = ThreadBackend(source, "FileSystem")
+        self._views: tuple[object, Client[bytes], Client[bytes]] | None = None
+        """The source's client, and its views for metadata and for content."""
 
     @property
     def client(self) -> Client[bytes]:
@@ -64,17 +78,28 @@ class Store:
     @property
     def leader(self) -> Client[bytes]:
         """The view for metadata."""
-        return self.client.spreading("leader").reading("linearizable").writing("quorum")
+        return self._current_views()[1]
+
+    def _current_views(self) -> tuple[object, Client[bytes], Client[bytes]]:
+        client, views = self._backend.client(), self._views
+        if views is None or views[0] is not client:  # a restarted node has a new client
+            plain = client.in_bytes()
+            leader = plain.spreading("leader").reading("linearizable").writing("quorum")
+            views = self._views = client, leader, plain.reading("session")
+        return views
 
     def read(self, commands: Iterable[Words]) -> list[Any]:
         """Run reads in order, and return their replies."""
-        return _send(self.leader, _reads(commands))
+        client, commands = self.leader, [*commands]
+        return _read_locally(client, commands) or _send(client, _reads(commands))
 
     def read_anywhere(self, commands: Iterable[Words], index: int) -> list[Any]:
         """Run reads at a node of the client's choice, once it has applied the log up to `index`."""
-        client = self.client
+        client, commands = self._current_views()[2], [*commands]
+        if replies := _read_locally(client, commands):
+            return replies
         advance_session(client, index)
-        return _send(client.reading("session"), _reads(commands))
+        return _send(client, _reads(commands))
 
     def write(self, commands: Iterable[Words], watches: Mapping[bytes, int] | None = None) -> None:
         """Apply `commands` atomically. Raise `WatchFailed` instead unless the keys have the revisions in `watches`."""

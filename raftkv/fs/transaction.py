@@ -45,17 +45,19 @@ class OpenFile(Protocol):
 
 
 class Change(NamedTuple):
-    """An operation, the locations that it reads first, and any content that it commits."""
+    """An operation, the locations that it reads first, any content that it commits, and what to call after that."""
 
     apply: Callable[[Draft], object]
     locations: Sequence[str]
     upload: Upload | None = None
+    committed: Callable[[], object] | None = None
 
 
-def commit_changes(store: Store, changes: Sequence[Change]) -> None:
-    """Apply `changes` atomically, and end the leases of their uploads."""
+def commit_changes(store: Store, changes: Sequence[Change], *, are_independent: bool = False) -> None:
+    """Apply `changes` atomically, and end the leases of their uploads. Readers may see independent ones apart."""
 
     def apply(draft: Draft) -> Draft:
+        draft.has_independent_changes = are_independent
         draft.load(location for change in changes for location in change.locations)
         for change in changes:
             change.apply(draft)
@@ -65,6 +67,9 @@ def commit_changes(store: Store, changes: Sequence[Change]) -> None:
     try:
         done = attempts.run(store, apply, writes=True)
         claims.report(store, serial, done.displaced, done.copied_to, done.moved_away)
+        for change in changes:
+            if change.committed is not None:
+                change.committed()
     finally:
         for change in changes:
             if change.upload is not None:
