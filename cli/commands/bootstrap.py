@@ -88,7 +88,7 @@ def _check_marker(marker: Path | None) -> None:
     if marker is None:
         return
     if not marker.exists():
-        raise InvalidRequest(f"all nodes are empty, but {marker} is missing, so they have had a cluster. {_ADVICE}")
+        raise InvalidRequest(f"all nodes are empty, but {marker} is missing, so they may have had a cluster. {_ADVICE}")
     if problem := why_unwritable(marker.parent):
         raise InvalidRequest(f"no cluster was founded, because {marker} could not be deleted afterwards: {problem}")
 

@@ -7,6 +7,7 @@ import pytest
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
+from raftkv import Node
 from raftkv.errors import InvalidSettings, Unavailable
 from raftkv.server.startup import founding
 from raftkv.storage.disk import FOUND_ONCE_PATH, OsDisk
@@ -45,6 +46,11 @@ def test_restore_if_empty_binds_the_cluster_even_with_existing(site):
 
     assert founders() == ()
     assert founders(restore_if_empty=True, backup_to=str(site.root / "backups")) == ("n1",), "the cluster may grow"
+
+
+@pytest.mark.parametrize(("arguments", "listens"), [({}, False), ({"peer": "127.0.0.1:7101"}, True)])
+def test_a_founder_that_others_can_join_listens_even_at_the_default_address(tmp_path, arguments, listens):
+    assert (founding.founder_wait_s(Node(tmp_path, **arguments)._settings) > 0) is listens
 
 
 @pytest.mark.long
