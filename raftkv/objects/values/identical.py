@@ -28,7 +28,7 @@ _Parts = Callable[[Any], Collection[Any] | None]
 
 def is_identical(value: Any, back: Any) -> bool:
     """Return whether `back` has the types and contents of `value` throughout."""
-    kind: Any = type(value)
+    kind = type(value)
     if kind is not type(back):
         return False
     if kind in _COMPARED_BY_VALUE:
@@ -37,7 +37,7 @@ def is_identical(value: Any, back: Any) -> bool:
         parts, others = value, back
     elif kind is dict:
         parts, others = [*value, *value.values()], [*back, *back.values()]
-    elif (parts_of := _record_parts(kind)) is not None:
+    elif (parts_of := _record_parts(kind)) is not None:  # type: ignore[arg-type]  # a class is hashable
         parts, others = parts_of(value), parts_of(back)
     else:
         return kind in _COMPARED_BY_REPR and repr(value) == repr(back)
