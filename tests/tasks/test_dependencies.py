@@ -125,3 +125,5 @@ def test_invalid_options_are_refused_before_anything_is_sent():
     ]:
         with pytest.raises(raftkv.InvalidSettings):
             task.options(**options)
+    with pytest.raises(raftkv.InvalidRequest):
+        task.options(after=["\ud800"])
