@@ -29,5 +29,5 @@ def step(page, heading, words):
 
 def restore_command(source):
     """Return the runbook's command that restores n1, for an unencrypted backup at `source`."""
-    command = step("backup", "Restore", "backup restore").replace("s3://backups/raftkv", source)
+    command = step("backup", "Restore a manual backup", "backup restore").replace("/backups/monday", source)
     return re.sub(r" --key-file \S+", "", command)

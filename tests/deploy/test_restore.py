@@ -24,7 +24,8 @@ from tests.deploy.machines import (
 )
 from tests.deploy.manual import procedure, restore_command, step
 
-SYSTEMD_RESTORE = f"sh -c '{step('backup', 'Restore', 'mktemp').strip()}'\n{restore_command('/backups/monday')}"
+MOVE_DATA = step("backup", "Restore", "mktemp").splitlines()[-1]
+SYSTEMD_RESTORE = f"sh -c '{MOVE_DATA}'\n{restore_command('/backups/monday')}"
 
 
 def documented(script, pattern):

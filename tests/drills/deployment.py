@@ -114,11 +114,6 @@ class Deployment:
         node = Process([sys.executable, *self.program, path], self.directory / f"{name}.log", is_server=True, **source)
         self.nodes[name] = self._stack.enter_context(node)
 
-    def set_join(self, name, member):
-        """Replace a node's table `[cluster]`, or its earlier `join`, as the runbooks do before it starts empty."""
-        kept = re.sub(r"(?ms)^join = .*?\n|^\[cluster].*", "", self._initial_settings[name])
-        self._initial_settings[name] = f'join = "{HOST}:{self.ports[member] + 100}"\n{kept}'
-
     def stop(self, name):
         """Stop a node as the upgrade guide says."""
         self.nodes[name].stop()

@@ -5,7 +5,6 @@ import shutil
 import pytest
 
 import raftkv
-from raftkv.net.loopback import HOST
 from tests.drills import clients, queues
 from tests.drills.deployment import FOUNDERS
 from tests.drills.program import running
@@ -59,18 +58,10 @@ def lose_all_machines(deployment):
 def restore(deployment):
     backup = deployment.settings["backup_to"], "--key-file", deployment.settings["backup_key_file"]
     deployment.run("backup", "verify", *backup)
-    data, peer = deployment.prod / "n1" / "data", f"{HOST}:{deployment.ports['n1'] + 100}"
-    deployment.run("backup", "restore", *backup, "--data-dir", data, "--name", "n1", "--peer", peer)
-    for name in FOUNDERS[1:]:
-        deployment.set_join(name, "n1")
     for name in FOUNDERS:
         deployment.start(name)
-        deployment.wait_until_ready(name)
-
-    def has_all_voters():
-        return [node["membership"] for node in deployment.status()["nodes"]] == ["voter"] * len(FOUNDERS)
-
-    wait_until("the other nodes to be voters", has_all_voters)
+    deployment.run("backup", "restore", backup[0], "--config", deployment.prod / "operator.toml", "--yes")
+    assert [node["membership"] for node in deployment.status()["nodes"]] == ["voter"] * len(FOUNDERS)
 
 
 def test_losing_all_machines_twice(deployment):

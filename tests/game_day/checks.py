@@ -4,7 +4,7 @@ import re
 import shutil
 
 from tests.game_day.ledger import USER
-from tests.game_day.machines import Finding
+from tests.game_day.machines import Finding, settings_in
 
 COPY_CLIENT, COPY_PEER = "127.0.0.1:7091", "127.0.0.1:7191"
 
@@ -38,6 +38,8 @@ def check_prod(day):
     if set(day.servers()) != {machine.client for machine in day.all_machines}:
         members = ", ".join(machine.client for machine in day.all_machines)
         raise Finding(f"client.toml lists {', '.join(day.servers())}, but the nodes are at {members}")
+    if (listed := settings_in(day.operator_toml)["cluster"]) != {one.name: one.peer for one in day.machines}:
+        raise Finding(f"operator.toml lists {listed}, which are not the nodes")
 
 
 def check_backup(day):

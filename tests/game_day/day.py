@@ -7,7 +7,6 @@ import textwrap
 import time
 from contextlib import suppress
 from ipaddress import IPv4Address
-from pathlib import Path
 from urllib.parse import quote
 
 from raftkv.admin.cluster import Admin
@@ -15,6 +14,9 @@ from raftkv.errors import RaftkvError
 from tests.game_day.ledger import Ledger
 from tests.game_day.machines import Installation, Machine, settings_in, until
 from tests.game_day.terminal import Terminal
+
+FIRST_LOCATION = "s3://backups/raftkv"
+"""The `backup_to` in the nodes' files."""
 
 
 class Day:
@@ -26,6 +28,8 @@ class Day:
     def __init__(self, root, stack, seed=0, omitted=()):
         self.root, self.stack, self.omitted = root, stack, omitted
         self.prod, self.client_toml = root / "prod", root / "prod/client.toml"
+        self.operator_toml, self.location = root / "prod/operator.toml", FIRST_LOCATION
+        """The location in force, as a page would write it."""
         self.installations, self.release = {}, "NEW"
         """By the names that the upgrade's page gives them. New machines get `release`."""
         self.installation = self.install("NEW")
@@ -48,14 +52,6 @@ class Day:
     @property
     def groups(self):
         return [group for group in (self.machines, self.second_group) if group]
-
-    @property
-    def location(self):
-        """The `backup_to` in `prod/`, as a page would write it."""
-        if not self.client_toml.exists():
-            return "s3://backups/raftkv"
-        path = settings_in(self.prod / self.machines[0].name / "raftkv.toml")["backup_to"]
-        return f"s3://backups/{Path(path).name}"
 
     def path_of(self, location):
         return self.root / location.removeprefix("s3://")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import select
 import shutil
 import signal
@@ -79,6 +80,11 @@ class Machine:
     @property
     def has_data(self):
         return any(not path.name.startswith(".") for path in self.data.iterdir())
+
+    def edit_settings(self, deleted, added=""):
+        """Delete what matches a pattern and add a first line, in `prod/` and on the machine."""
+        for file in self._day.prod / self.name / "raftkv.toml", self.toml:
+            file.write_text(added + re.sub(deleted, "", file.read_text()))
 
     def start(self):
         self._day.note(f"{self.name} starts")

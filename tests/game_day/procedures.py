@@ -55,11 +55,11 @@ def put_back(day):
 
 def recover(day):
     """One machine is lost, and the data of a second is damaged."""
-    survivor, lost, damaged = day.shuffled()
+    _, lost, damaged = day.shuffled()
     _back_up_all_writes(day)
     lost.lose_machine()
     damaged.damage_data()
-    recovery.recover(day, survivor)
+    recovery.recover(day, [lost, damaged])
     day.ledger.resume()
 
 
@@ -68,7 +68,7 @@ def restore(day):
     _back_up_all_writes(day)
     for machine in day.machines:
         machine.lose_machine()
-    backup.restore(day, day.location)
+    backup.restore(day)
     day.ledger.resume()
 
 
@@ -80,7 +80,7 @@ def restore_at(day):
     day.ledger.resume()
     yield
     _back_up_all_writes(day)
-    backup.restore(day, source, position, passphrase)
+    backup.restore_moment(day, source, position, passphrase)
     day.ledger.go_back_to(keys)
     day.ledger.resume()
 
@@ -93,9 +93,14 @@ def restore_manual(day):
     day.ledger.resume()
     yield
     day.ledger.pause()
-    backup.restore(day, source, passphrase=passphrase)
+    backup.restore_manually(day, source, passphrase)
     day.ledger.go_back_to(keys)
     day.ledger.resume()
+
+
+def prune(day):
+    """The backups from before a restore or a recovery are deleted."""
+    backup.after_restore(day, prunes=True)
 
 
 def undo(day):
@@ -117,7 +122,8 @@ def take_keys(day):
 def add_and_remove(day):
     """A fourth voter joins, and another leaves, which makes their number odd again."""
     leaving = day.shuffled()[0]
-    membership.remove_node(day, leaving, membership.add_node(day))
+    membership.add_node(day)
+    membership.remove_node(day, leaving)
 
 
 def _retiring_password(day, change):
@@ -170,7 +176,7 @@ DATA_PROCEDURES = {
     "take_keys": take_keys,
     "practise": backup.practise_restore,
     "new_location": backup.change_location,
-    "delete_backups": backup.delete_earlier_backups,
+    "prune": prune,
     "passphrase": security.change_passphrase,
     "password": password,
     "add_and_remove": add_and_remove,
@@ -179,6 +185,7 @@ DATA_PROCEDURES = {
 }
 """Those that touch data or backups. `make torture` runs all their ordered pairs."""
 PROCEDURES = DATA_PROCEDURES | {
+    "cluster_setting": configuration.store_setting,
     "setting": configuration.change_setting,
     "certificates": security.renew_certificates,
     "secret": security.rotate_secret,

@@ -16,6 +16,8 @@ from tests.game_day.pages import OPERATIONS, section, steps_in
 from tests.waiting import DEADLINE_SECONDS
 
 RUNBOOKS = []
+CONFIRMED = {"prod/operator.toml": "prod/operator.toml --yes"}
+"""The replacement for a command that asks only on a terminal."""
 
 
 @dataclass(frozen=True)
@@ -96,14 +98,14 @@ class OpenStep:
     def __init__(self, reader, step):
         self._reader, self._day = reader, reader.day
         self._script = step.script
-        self._is_omitted = any(words in step.prose for words in self._day.omitted)
+        self.is_omitted = any(words in step.prose for words in self._day.omitted)
         self.is_pending = bool(self._script)
 
     def run(self, machine=None, *, replacing=(), **options):
         """Run the commands on `machine`, or else as the operator, and return their output."""
         assert self._script, "the step has no commands"
         self.is_pending = False
-        if self._is_omitted:
+        if self.is_omitted:
             return ""
         replacements = {"s3://backups/raftkv": self._day.location}
         replacements |= self._reader.replacements | dict(replacing)

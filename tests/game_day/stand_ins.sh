@@ -19,9 +19,8 @@ env() ( # -u NAME COMMAND…; the program of that name cannot call a function
     "${@:3}"
 )
 
-# The machines and the bucket are directories.
+# The machines are directories.
 scp() { cp "$@"; }
-aws() { [ "$1 $2 $3" = "s3 rm --recursive" ] && rm -rf "$4"; }
 
 # There is only one user.
 runuser() { "${@:4}"; } # -u USER -- COMMAND…

@@ -14,11 +14,9 @@ pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
 @pytest.mark.parametrize(
     ("procedure", "steps", "finding"),
     [
-        ("recover", ["new backup_to"], "none continues the others"),
-        ("recover", ["new backup_to", "Check the voters", "can be restored"], "raftkv backup restore exits with 1"),
-        ("restore_manual", ["new backup_to"], "none continues the others"),
-        ("move", ["address in prod/client.toml"], "client.toml lists"),
-        ("put_back", ["remove restored again"], "raftkv.toml differs"),
+        ("recover", ["takes the newest data"], "raftkv shell ACL LIST"),
+        ("add_and_remove", ["List the current nodes"], "client.toml lists"),
+        ("put_back", ["Put back the original settings"], "raftkv.toml differs"),
         ("take_keys", ["raftkv import"], "acknowledged writes"),
     ],
 )

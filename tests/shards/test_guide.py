@@ -39,7 +39,6 @@ class Site:
 
     def words(self, line, shift=0):
         """Return the arguments of a command. `shift` takes it from the page's n4, n5 and n6 to other nodes."""
-        line = line.replace("/var/lib/raftkv", "prod/n4/data")
         line = re.sub(r"(\bn|10\.0\.0\.)([456])\b", lambda found: f"{found[1]}{int(found[2]) + shift}", line)
 
         def address(found):
@@ -74,11 +73,6 @@ class Site:
         wanted = sorted([f"n{number}" for number in group] for group in groups)
         wait_until(f"the voters {wanted}", lambda: self.voters() == wanted, DEADLINE_S)
 
-    def leads(self, number):
-        with suppress(AssertionError):
-            return json.loads(run(f"127.0.0.1:{self.ports.client[number - 1]}", "status", "--json", *CLIENT))["leader"]
-        return None
-
     def connect(self):
         password, servers = Path("prod/password").read_text().strip(), f"127.0.0.1:{self.ports.client[0]}"
         return raftkv.connect(f"raftkvs://:{password}@{servers}?tls_ca=prod/ca.crt", timeout=DEADLINE_S)
@@ -107,7 +101,7 @@ def backups_since(moment_ms):
 
 @pytest.mark.exhaustive
 def test_a_secure_cluster_grows_to_three_groups_under_writes_and_is_restored(tmp_path):
-    """All data directories are lost. The scheduled backups bring back every key, and each node finds its group."""
+    """All data directories are lost. The scheduled backups bring back every key."""
     with chdir(tmp_path), ExitStack() as stack:
         site = Site(stack)
         site.run("raftkv init prod --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3")
@@ -140,13 +134,12 @@ def test_a_secure_cluster_grows_to_three_groups_under_writes_and_is_restored(tmp
             process.kill()
             process.wait()
             shutil.rmtree(f"prod/n{number}/data")
+        site.start(*site.nodes)
+        home, other = RESTORE.replace("s3://backups/raftkv", str(tmp_path / "backups")).replace("\\\n", "").splitlines()
         for group in groups:
-            number = int(group["nodes"][0][1:])
-            site.run(RESTORE.replace("BACKUP", str(backups_since(now_ms)[group["name"]])), number - 4)
-            site.start(number)
-        wait_until("the restored nodes", lambda: all(map(site.leads, (1, 4, 7))), DEADLINE_S)
+            command = home if group["name"] == "home" else other.replace("GROUP", group["name"])
+            site.run(f"{command} --yes --timeout {DEADLINE_S}", int(group["nodes"][0][1:]) - 4)
         site.run(f"{RESUME} {CONFIG}".replace(",", ",10.0.0.7:7001,"))
-        site.start(2, 3, 5, 6, 8, 9)
         site.await_voters((1, 2, 3), (4, 5, 6), (7, 8, 9))
         lines = map(json.loads, run(None, "export", *CLIENT).splitlines()[1:-1])
         assert sorted((line["key"], line["value"]) for line in lines) == sorted(expected.items())

@@ -25,8 +25,22 @@ def restore(sandbox, kubelet, backup, pause_seconds):
     until("the Service to lead to the new pods", lambda: sandbox.output("raftkv get count --config prod/client.toml"))
 
 
+def recover(sandbox, kubelet, lost, command):
+    """Lose the volumes of the pods `lost` at once, and run a command of the guide."""
+    pods = " ".join(f"raftkv-{number}" for number in lost)
+    claims = " ".join(f"data-raftkv-{number}" for number in lost)
+    sandbox.run(f"for pod in {pods}; do kubectl exec $pod -- touch old; done")
+    sandbox.run(f"kubectl delete pvc {claims} --wait=false; kubectl delete pod {pods} --now --wait=false")
+    empty = "test ! -e old && echo yes"
+    for pod in pods.split():
+        until(f"{pod} to run", lambda pod=pod: sandbox.output(f"kubectl exec {pod} -- sh -c '{empty}'"))
+    sandbox.run(step("kubernetes", "Recovering", command))
+    sandbox.run("kubectl rollout status statefulset/raftkv; kubectl exec raftkv-0 -- raftkv health")
+    assert kubelet.failures == []
+
+
 def test_chart(sandbox, bucket):
-    """A client counts through a kill, a lost volume, an update, growing, shrinking, two restores and a split."""
+    """A client counts through a kill, a lost volume, an update, growing, shrinking, a recovery, restores and a split."""
     kubelet, credentials = start_kubernetes(sandbox), sandbox.directory / "prod"
 
     def follow(script):
@@ -66,6 +80,13 @@ def test_chart(sandbox, bucket):
         at_least = counter.value
         backup = bucket.next_backup()
         counter.advances()
+
+    sandbox.run("kubectl exec raftkv-0 -- raftkv config set backup_keep 1000 --config /etc/raftkv-members/raftkv.toml")
+    bucket.next_backup()
+    for lost, command in ((1, 2), "raftkv recover"), ((0, 1, 2), "backup restore"):
+        recover(sandbox, kubelet, lost, command)
+        until("the Service", lambda: sandbox.output("raftkv get count --config prod/client.toml"))
+        assert (int(client.get("count")), client.dbsize()) == (counter.value, 2001)
 
     restore(sandbox, kubelet, backup, pause_seconds=60)
     assert at_least <= int(client.get("count")) < counter.value

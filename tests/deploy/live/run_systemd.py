@@ -66,7 +66,8 @@ class Machine:
 def install(sandbox, bucket):
     sandbox.run("ip address add 10.0.0.254/24 dev hub")
     sandbox.run("raftkv init prod --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3 --data-dir /var/lib/raftkv")
-    (sandbox.directory / "backup.env").write_text(f"{bucket.variables}RAFTKV_BACKUP_TO=s3://backups/raftkv\n")
+    settings = "RAFTKV_BACKUP_TO=s3://backups/raftkv\nRAFTKV_BACKUP_LOG_MS=1s\n"
+    (sandbox.directory / "backup.env").write_text(bucket.variables + settings)
     machines = [Machine(sandbox, number) for number in (1, 2, 3)]
     for machine in machines:
         machine.run(f"cp -r prod/{machine.name} /etc/raftkv")  # the machines have no sshd for the guide's scp
@@ -88,8 +89,17 @@ def check_reload_and_watchdog(machine):
     until("the watchdog", lambda: machine.state() == ("active", "1"))
 
 
+def recover(sandbox, lost, command):
+    """Lose the disks of the machines `lost`, and run a command of the runbooks."""
+    for machine in lost:
+        machine.run("systemctl stop raftkv; rm -r /var/lib/raftkv")
+    for machine in lost:
+        machine.run(step("backup", "Restore", "systemctl start"))
+    sandbox.run(f"{command.strip()} --yes; raftkv health --config prod/client.toml")
+
+
 def test_systemd(sandbox, bucket):
-    """A client counts through an update, a kill, a hang, a lost disk and a restore. A removed node stays stopped."""
+    """A client counts through an update, a kill, a hang, lost disks and a restore. A removed node stays stopped."""
     machines = n1, n2, n3 = install(sandbox, bucket)
     client = sandbox.stack.enter_context(
         connect("10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001", sandbox.directory / "prod")
@@ -108,7 +118,6 @@ def test_systemd(sandbox, bucket):
 
         assert n3.state() == ("active", "0")
         n3.run("systemctl stop raftkv; rm -r /var/lib/raftkv; systemctl start --no-block raftkv")
-        until("n3 to ask for admission", lambda: "not_admitted" in sandbox.output(raftkv("status")))
         sandbox.run(raftkv("member replace n3 --yes"))
         until("n3 to be ready", lambda: n3.state() == ("active", "0"))
         at_least = counter.value
@@ -116,12 +125,20 @@ def test_systemd(sandbox, bucket):
         counter.advances()
         assert [machine.state() for machine in machines] == [("active", "1"), ("active", "1"), ("active", "0")]
 
-    for words in "systemctl stop", "mktemp":
-        for machine in machines:
-            machine.run(step("backup", "Restore", words))
+    sandbox.run("raftkv config set backup_to s3://backups/raftkv-2 --config prod/operator.toml")
+    sandbox.run(raftkv("backup wait"))
+    recover(sandbox, [n2, n3], step("recovery", "Recovering from the loss of a majority", "raftkv recover"))
+    recover(
+        sandbox, machines, step("backup", "Restore", "backup restore").replace("backups/raftkv", "backups/raftkv-2")
+    )
+    until("all to be ready", lambda: all(machine.state() == ("active", "0") for machine in machines))
+    assert (int(client.get("count")), client.dbsize()) == (counter.value, 2001)
+
+    for machine in machines:
+        machine.run(step("backup", "Restore", "mktemp"))
     n1.run(restore_command("/mnt/monday"))
     for machine in machines:
-        machine.run(step("backup", "Restore", "systemctl start"))
+        machine.run(step("backup", "Restore a manual backup", "systemctl start"))
     until("all to be ready", lambda: all(machine.state() == ("active", "0") for machine in machines))
     with Counter(client) as restored:
         assert at_least <= restored.value < counter.value

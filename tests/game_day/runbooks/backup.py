@@ -1,69 +1,91 @@
 """docs/operations/backup.md"""
 
-import re
-
-from tests.game_day.machines import Finding, until
-from tests.game_day.runbook import examples, runbook
+from tests.game_day.day import FIRST_LOCATION
+from tests.game_day.machines import Finding, settings_in, until
+from tests.game_day.runbook import CONFIRMED, examples, runbook
 from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import rolling_restart, set_up_lost_machines
-
-
-def unused_location(day):
-    return {"s3://backups/raftkv-2": f"s3://backups/raftkv-{next(day.numbers)}"}
+from tests.game_day.runbooks.deploy import set_up_lost_machines
 
 
 @runbook("backup.md", "Change the backup location")
-def change_location(day, page):
-    page.step("Choose an unused location").run(replacing=unused_location(day))
-    page.step("Copy each node's settings").run_for(day.all_machines)
-    page.step("Restart the nodes one at a time")
-    rolling_restart(day)
-    page.step("Check the cluster")
-    check_the_cluster(day)
-    page.step("Delete the old location once you no longer need")
+def change_location(day, page, location=None):
+    """The bucket is a directory, and nodes use no path outside their own `backup_to`."""
+    location = location or f"{FIRST_LOCATION}/moved-{next(day.numbers)}"
+    page.step("raftkv config set backup_to").run(replacing={"s3://backups/raftkv-2": location})
+    day.location = location
 
 
 @runbook("backup.md", "Back up")
 def back_up(day, page):
     """Return the backup's directory, as a page would write it."""
     page.replacements = {"/backups/monday": f"/backups/manual-{next(day.numbers)}"}
-    page.step("Write the backup").run()
-    page.step("Verify it").run()
+    page.step("raftkv backup create").run()
+    page.step("raftkv backup verify").run()
     return page.replacements["/backups/monday"]
 
 
+def _with_passphrase(day, passphrase):
+    """Return the replacements that name the kept file with an earlier `passphrase`."""
+    if passphrase == (day.prod / "backup.key").read_bytes():
+        return {}
+    [kept] = [file for file in day.prod.glob("backup.key.*") if file.read_bytes() == passphrase]
+    return dict.fromkeys(["prod/backup.key", "/etc/raftkv/backup.key"], f"prod/{kept.name}")
+
+
 @runbook("backup.md", "Restore")
-def restore(day, page, source, moment=None, passphrase=None):
-    """`passphrase` is the one that the source had, if that may have changed since."""
-    n1, n2, n3 = day.shuffled()
-    page.step("Choose the source")
-    page.replacements = examples(n1=n1, n2=n2, n3=n3)
-    page.replacements["s3://backups/raftkv"] = f"{source} --at '{moment}'" if moment else source
-    if passphrase and passphrase != (day.prod / "backup.key").read_bytes():
-        [kept] = [file for file in day.prod.glob("backup.key.*") if file.read_bytes() == passphrase]
-        page.replacements |= dict.fromkeys(["prod/backup.key", "/etc/raftkv/backup.key"], f"prod/{kept.name}")
+def restore(day, page, replacements=(), only_prepares=False):
+    """With `only_prepares`, take the steps that "Restore a manual backup" names."""
+    page.replacements = dict(replacements)
     page.step("Verify the source").run()
-    page.step("stop every remaining node").run_on(day.machines)
-    move_data = page.step("Set up a machine for each one that is lost")
+    page.step("move the data").run_on(machine for machine in day.machines if machine.has_data)
+    if only_prepares:
+        page.leave()
+        return
+    start = page.step("Start every node")
     set_up_lost_machines(day)
-    move_data.run_on(machine for machine in day.machines if machine.has_data)
-    page.step("Restore on n1 only").run(n1)
-    new_location = page.step("give all nodes a new backup_to")
-    if source == day.location:
-        new_location.skip("the source is the location in backup_to")
+    start.run_on(day.machines)
+    page.step("The nodes read the backup").run(replacing=CONFIRMED)
+    page.step("after a restore")
+    after_restore(day)
+
+
+def restore_moment(day, location, moment, passphrase):
+    source = f"{location} --at '{moment}'"
+    if _with_passphrase(day, passphrase):
+        restore_manually(day, source, passphrase)
     else:
-        new_location.run(replacing=unused_location(day))
-    page.step("Make the other nodes join n1").run()
-    page.step("Copy each node's settings").run_for(day.machines)
-    page.step("Start n1, and then each other node").run_on([n1, n2, n3])
-    list_members = page.step("Wait until all nodes are voters")
+        restore(day, {"s3://backups/raftkv": source})
+
+
+@runbook("backup.md", "Restore a manual backup")
+def restore_manually(day, page, source, passphrase):
+    n1, *others = day.shuffled()
+    page.replacements = examples(n1=n1) | _with_passphrase(day, passphrase) | {"/backups/monday": source}
+    page.step("Take steps 1 and 2 of Restore")
+    restore(day, page.replacements | {"s3://backups/raftkv": source}, only_prepares=True)
+    page.step("restore it there").run(n1)
+    page.step("lacks n1's address")
+    for machine in others:
+        settings = settings_in(machine.toml)
+        if n1.peer not in str([settings.get("cluster"), settings.get("join")]):
+            machine.edit_settings(r"(?ms)^join = .*?\n|^\[cluster].*", f'join = "{n1.peer}"\n')
+    page.step("Start n1, and then each other node").run_on([n1, *others])
     day.wait_for_voters()
-    list_members.run()
+    page.step("repeat any later")
+    if day.location != FIRST_LOCATION:
+        change_location(day, day.location)
+    page.step("after a restore")
+    after_restore(day)
+
+
+@runbook("backup.md", "After a restore")
+def after_restore(day, page, prunes=False):
+    """A later procedure may go back to an earlier moment, so only the procedure `prune` deletes backups."""
     page.step("Users, passwords and permissions").run()
     page.step("Restart programs")
     page.step("Check the cluster")
     check_the_cluster(day)
-    page.step("Once you no longer need the writes")
+    page.step("Once you trust the data").run_with([{"prod/backup.key": "prod/backup.key --yes"}] if prunes else [])
 
 
 @runbook("backup.md", "Practise a restore")
@@ -79,21 +101,3 @@ def practise_restore(day, page):
     delete = page.step("Stop the copy")
     day.stop_copies()
     delete.run()
-
-
-@runbook("backup.md", "Delete the backups of earlier clusters")
-def delete_earlier_backups(day, page):
-    page.step("Check the cluster")
-    check_the_cluster(day)
-    delete_location = page.step("delete the whole old location")
-    earlier = sorted(set(day.path_of("s3://backups").glob("raftkv*")) - {day.path_of(day.location)})
-    delete_location.run_with({"s3://backups/raftkv": f"s3://backups/{path.name}"} for path in earlier)
-    listing = page.step("list the backup logs").run()
-    delete_log = page.step("Delete each backup log that is continued or abandoned")
-    delete_log.run_with(
-        {"raftkv-log-f7d1f949-5a0ad8d2": log, "raftkv-20270101T120440.835Z-f7d1f949": full}
-        for log, details in re.findall(r"(?m)^(\S+) \((?:continued|abandoned)\)\n((?:  .*\n)*)", listing)
-        for full in re.findall(r"full backup +([^:]+):", details) or [log]
-    )
-    page.step("Check the cluster again")
-    check_the_cluster(day)

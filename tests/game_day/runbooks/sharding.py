@@ -1,10 +1,8 @@
 """docs/operations/sharding.md"""
 
-import re
-
 from tests.game_day.runbook import examples, runbook
-from tests.game_day.runbooks.checklist import check_the_cluster
 from tests.game_day.runbooks.deploy import set_up_machine
+from tests.game_day.runbooks.membership import update_addresses
 
 
 @runbook("sharding.md", "Add a group")
@@ -20,8 +18,5 @@ def add_group(day, page):
     page.step("Make them a group").run(typed="y\n")
     day.second_group = group
     page.step("Check that all groups serve").run()
-    page.step("Add the new nodes to server")
-    servers = ",".join(machine.client for machine in day.all_machines)
-    day.client_toml.write_text(re.sub(r"(?m)^server =.*", f'server = "{servers}"', day.client_toml.read_text()))
-    page.step("Check the cluster")
-    check_the_cluster(day)
+    page.step("Update the addresses")
+    update_addresses(day)
