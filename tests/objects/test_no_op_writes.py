@@ -157,3 +157,12 @@ def test_a_thread_that_polls_releases_the_gil(node, monkeypatch):
     pauses = []
     monkeypatch.setattr(current_reads, "polling", SimpleNamespace(sleep=pauses.append))
     wait_until("a pause", lambda: [outcome(NO_OPS["get"], node) for _ in range(100)] and pauses)
+
+
+@pytest.mark.long
+def test_a_full_disk_does_not_refuse_a_write_that_changes_nothing():
+    with Cluster(1) as cluster:
+        node = cluster.leader
+        fill(node)
+        cluster.fill_disk(node)
+        assert (NO_OPS["setdefault"](node), NO_OPS["add"](node)) == (1, False)
