@@ -65,7 +65,6 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/lua/confinement.py": "it closes the descriptors of the Lua process",
     "raftkv/lua/pipes.py": "it makes pipes, which hold no data",
     "raftkv/lua/string_hash.py": "it reads the memory map of the Lua process",
-    "raftkv/pyinstaller/hook-raftkv.py": "it lists the package for PyInstaller",
     "raftkv/standard_streams.py": "it opens /dev/null",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",

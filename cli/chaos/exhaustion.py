@@ -24,6 +24,8 @@ def descriptor_problem() -> str | None:
 
 def take_descriptors(process: NodeProcess) -> Callable[[], None]:
     """Leave `process` its open descriptors, and no new one. Return a function that undoes this."""
+    if sys.platform != "linux":
+        raise OSError(descriptor_problem())
     import resource
 
     soft, hard = resource.prlimit(process.pid, resource.RLIMIT_NOFILE)

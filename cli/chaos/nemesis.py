@@ -33,7 +33,6 @@ from raftkv.errors import ReplyError, StorageError
 from raftkv.testing.fault_proxy import Impairment, Links, Pair
 from raftkv_cli.chaos.checker import InjectedCorruption
 from raftkv_cli.chaos.disk_full import SmallDisk
-from raftkv_cli.chaos.exhaustion import pause_readers, take_descriptors
 from raftkv_cli.chaos.membership import MemberChange, Removal, Replacement
 from raftkv_cli.chaos.nodes import Members
 
@@ -460,7 +459,7 @@ class Nemesis:
         if not (names := [name for name in members.up if members.serves(name)]):
             return None
         name = rng.choice(names)
-        give_back = take_descriptors(members.nodes.running[name])
+        give_back = members.take_descriptors(name)
         members.without_descriptors.add(name)
         return _at_once(give_back, lambda: members.without_descriptors.discard(name))
 
@@ -468,7 +467,7 @@ class Nemesis:
         if not (names := self._members.up):
             return None
         try:
-            return _at_once(pause_readers(self._members.nodes.spec(rng.choice(names)).client))
+            return _at_once(self._members.pause_readers(rng.choice(names)))
         except OSError:  # the node is starting
             return None
 

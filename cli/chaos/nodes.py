@@ -13,7 +13,7 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from raftkv.admin.cluster import Admin
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidSettings, ReplyError, StorageError
+from raftkv_cli.chaos import exhaustion
 from raftkv_cli.chaos.corruption import Flip, can_corrupt, corrupt, has_uncertain_tail
 from raftkv_cli.chaos.fsync_fault import FailingFsync
 from raftkv_cli.devcluster.processes import STOP_SECONDS, NodeProcess, Nodes
@@ -112,6 +113,14 @@ class Members:
         process = self._paused.pop(name, None)
         if process is not None:
             process.signal(signal.SIGCONT)
+
+    def take_descriptors(self, name: str) -> Callable[[], None]:
+        """See `exhaustion.take_descriptors`."""
+        return exhaustion.take_descriptors(self.nodes.running[name])
+
+    def pause_readers(self, name: str) -> Callable[[], None]:
+        """See `exhaustion.pause_readers`."""
+        return exhaustion.pause_readers(self.nodes.spec(name).client)
 
     def ask_to_stop(self, name: str) -> None:
         """Send SIGTERM to a node. Poll `has_stopped` for the result."""

@@ -57,6 +57,13 @@ class Pretended(Members):
     def resume(self, name: str) -> None:
         self.paused.discard(name)
 
+    def take_descriptors(self, name):
+        self.done.append(f"exhaust {name}")
+        self.paused.add(name)
+        return lambda: self.resume(name)
+
+    pause_readers = take_descriptors
+
     def ask_to_stop(self, name: str) -> None:
         self.done.append(f"stop {name}")
 
