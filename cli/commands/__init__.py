@@ -8,6 +8,7 @@
     bootstrap     `bootstrap`: founds a cluster of servers, once
     node          `node`: run a node
     config        `config check` and `config show`
+    cluster_config  `config get`, `set` and `unset`
     tls           `tls init` and `tls issue`: certificates
     about         `help` and `version`
     cluster       `cluster start`, `stop`, `ps` and `restart`: a local development cluster

@@ -15,6 +15,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
 from raftkv.text.files import expand_path, tilde_warning
 from raftkv.text.terminal import printable
+from raftkv_cli.commands.cluster_config import get_command, set_command, unset_command
 from raftkv_cli.commands.node import apply_founding_default, node_options, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_password import ignored_password
@@ -33,10 +34,16 @@ class SettingRow(Struct, frozen=True):
 
 @click.group()
 def config() -> None:
-    """Check or show a node's settings without running it.
+    """Check a node's settings, or change those of a cluster.
 
-    Both commands take the options of `raftkv node`, and read the same environment variables and settings file.
+    `check` and `show` take the options of `raftkv node`, and read the same environment variables and settings file.
+    `get`, `set` and `unset` reach a running cluster on its peer ports, with the operator.toml of `raftkv init`.
     """
+
+
+config.add_command(get_command)
+config.add_command(set_command)
+config.add_command(unset_command)
 
 
 @config.command(cls=SettingsCommand)

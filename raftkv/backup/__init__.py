@@ -6,6 +6,8 @@ pages           the data file: batches of rows, compressed and optionally encryp
 encryption      keys derived from a passphrase
 location        the directory of a backup, on this machine or at an fsspec URL
 hashes          the hashes by which the nodes' locations are compared
+stored_location the location that a cluster has stored, as a node may open it
+moved           the file that says where a backup has moved
 remote          such a directory in any fsspec file system
 transfers       the limits on the size of a file, the time without progress, and retries
 store_errors    the codes and messages of the stores' errors

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import secrets
 from importlib.util import find_spec
 from typing import Final
 
@@ -30,14 +31,29 @@ def check_passphrase(passphrase: bytes, *, what: str) -> None:
         raise InvalidSettings(f"{what} needs the cryptography package: pip install cryptography")
 
 
+def _derive(passphrase: bytes, salt: bytes) -> bytes:
+    with delaying_exit():
+        return hashlib.scrypt(passphrase, salt=salt, n=1 << 15, r=8, p=1, maxmem=64 << 20, dklen=64)
+
+
+def fingerprint(passphrase: bytes, salt: bytes = b"") -> bytes:
+    """Return a salt and a hash that identify `passphrase`. Testing a guess costs as much as with a backup."""
+    salt = salt or secrets.token_bytes(SALT_BYTES)
+    return salt + _derive(passphrase, b"fingerprint " + salt)[:16]
+
+
+def has_fingerprint(passphrase: bytes | None, expected: bytes) -> bool:
+    """Return whether `expected` is a `fingerprint` of `passphrase`."""
+    return passphrase is not None and hmac.compare_digest(fingerprint(passphrase, expected[:SALT_BYTES]), expected)
+
+
 class Cipher:
     """The keys of one backup. Deriving them takes 32 MiB and about 0.1 s, during which the GIL is released."""
 
     def __init__(self, passphrase: bytes, salt: bytes) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-        with delaying_exit():
-            keys = hashlib.scrypt(passphrase, salt=salt, n=1 << 15, r=8, p=1, maxmem=64 << 20, dklen=64)
+        keys = _derive(passphrase, salt)
         self.salt = salt
         self._aes = AESGCM(keys[:32])
         self._signing_key = keys[32:]

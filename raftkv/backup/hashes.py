@@ -15,6 +15,7 @@ import posixpath
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from pathlib import PurePath
 from typing import Final
 from urllib.parse import unquote
 
@@ -39,6 +40,16 @@ def normal_forms(where: str) -> set[str]:
         path = expand_path(where)
         return {_normal_path(path), os.path.realpath(path)}
     return set()
+
+
+def absolute_path(path: str) -> str:
+    """Return `path` as it is named from any directory. Its links stay."""
+    return _normal_path(expand_path(path))
+
+
+def lies_in(path: str, root: str) -> bool:
+    """Return whether `path` is `root` or below it, once their links are resolved. It may hang like `normal_forms`."""
+    return PurePath(os.path.realpath(path)).is_relative_to(os.path.realpath(expand_path(root)))
 
 
 def _normal_path(path: os.PathLike[str]) -> str:

@@ -81,6 +81,15 @@ class NewestTime(Struct, frozen=True, tag=True):
         return session.backups.newest_ms(self.not_after_ms)
 
 
+class CheckNotMoved(Struct, frozen=True, tag=True):
+    """See `BackupSet.check_not_moved`."""
+
+    result: ClassVar[Any] = None
+
+    def run(self, session: Session) -> None:
+        session.backups.check_not_moved()
+
+
 class NewestHasSlots(Struct, frozen=True, tag=True):
     """See `BackupSet.newest_has_slots`."""
 
@@ -134,4 +143,4 @@ class Unreadable(Struct, frozen=True, tag=True):
         return session.backups.unreadable()
 
 
-AnyRequest = NewestTime | NewestHasSlots | Add | Prune | Unrelated | Unreadable
+AnyRequest = NewestTime | CheckNotMoved | NewestHasSlots | Add | Prune | Unrelated | Unreadable

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from raftkv.codec.recovery import BackupChoice, ClusterId, Holding, Natural, Reach, Recovery, Seen
 from raftkv.errors import ProtocolError
+from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.kv.shards.state import Group
 from raftkv.raft.types import Configuration, Incarnation, NodeId
 
@@ -59,6 +60,7 @@ class Description(Reply, frozen=True, tag=33):
         recovery: the last one in which it has taken part. It `is_held` for that, or that may be `is_finished`.
         progress: how much of the source it has loaded, and the total, while it begins an epoch.
         failure: why it has failed to begin it.
+        is_backup_to_stored: `backup_to` is the cluster's stored setting, and not its own.
     """
 
     name: NodeId
@@ -79,6 +81,7 @@ class Description(Reply, frozen=True, tag=33):
     is_finished: bool = False
     progress: tuple[int, int] | None = None
     failure: str = ""
+    is_backup_to_stored: bool = False
 
     @property
     def seen(self) -> Seen:
@@ -133,7 +136,62 @@ class Finish(Request, frozen=True, tag=39):
     is_for_leader: bool = False
 
 
-_Message = Done | Failed | Describe | Description | ReadBackup | BackupEnd | Hold | Release | Begin | Finish
+class ReadSettings(Request, frozen=True, tag=64):
+    """Asks for a `SettingsReport`."""
+
+
+class SettingsReport(Reply, frozen=True, tag=65):
+    """The settings of a node and of its group.
+
+    Attributes:
+        leads: the node is the leader, and has applied the entries of all earlier ones.
+        members: the peer addresses of its group, by name. `groups` has those of the other groups.
+        own_numbers, own_backup_to, own_key: its own settings, without the login, and with a hash for the passphrase.
+        is_current: it follows `stored`.
+        has_verified_backup: it has verified a full backup since it began to follow them.
+        backup_failure: why it cannot make one, if that is known.
+    """
+
+    group: str
+    leads: bool
+    members: dict[str, str]
+    voters: tuple[str, ...]
+    groups: dict[str, dict[str, str]]
+    stored: ClusterSettings
+    own_numbers: dict[str, int]
+    own_backup_to: str
+    own_key: bytes
+    is_current: bool
+    has_verified_backup: bool
+    backup_failure: str
+
+
+class CheckSettings(Request, frozen=True, tag=66):
+    """Asks whether the node could follow `wanted`, and with `visits_location`, use its location. It changes nothing."""
+
+    wanted: ClusterSettings
+    visits_location: bool
+
+
+class StoreSettings(Request, frozen=True, tag=67):
+    """Has the leader replace the stored settings with `wanted`, if they are still `expected`."""
+
+    expected: ClusterSettings
+    wanted: ClusterSettings
+
+
+class MarkMoved(Request, frozen=True, tag=68):
+    """Has the leader mark the locations that its backup has left. The reply is `Unmarked`."""
+
+
+class Unmarked(Reply, frozen=True, tag=69):
+    """Why some locations could not be marked."""
+
+    reasons: list[str]
+
+
+_Settings = ReadSettings | SettingsReport | CheckSettings | StoreSettings | MarkMoved | Unmarked
+_Message = Done | Failed | Describe | Description | ReadBackup | BackupEnd | Hold | Release | Begin | Finish | _Settings
 _decoder: msgspec.msgpack.Decoder[_Message] = msgspec.msgpack.Decoder(_Message)
 
 

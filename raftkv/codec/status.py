@@ -148,6 +148,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         other_foundings: The nodes of a separately founded cluster that it is meeting, with what each side holds.
         backup_location_hashes: Nodes with the same `backup_to` have one of these in common. Empty without that
             setting, and before release 1.0.
+        backup_fault: On the leader, why its backup settings need the operator.
     """
 
     name: str
@@ -184,6 +185,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     other_foundings: dict[str, str] = {}
     backup_location_hashes: list[str] = []
     outgrown: str = ""
+    backup_fault: str = ""
 
 
 class Step(Struct, frozen=True):

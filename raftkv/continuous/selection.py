@@ -1,6 +1,6 @@
 """Selects the logs that hold a moment of a location. Every command and every start calls `select`, so all agree.
 
-1. `Catalog.choose` finds the newest log of each group, or reports a fork.
+1. `Catalog.choose` finds the newest log of each group, or reports a fork. A backup that has moved is refused too.
 2. `Groups` leaves out the groups that were not part of the cluster at that moment.
 3. `check_not_abandoned` refuses a moment that only an abandoned log holds.
 
@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 from raftkv.backup.location import no_warning
 from raftkv.backup.manifest import GroupMap, Source
+from raftkv.backup.moved import why_moved
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.groups import Groups, describe_undone, is_undone, map_of, naming_group, with_slots
 from raftkv.continuous.log import Log
@@ -73,6 +74,8 @@ def select(
     """
     moment = absolute(at) if isinstance(at, Time) else at
     logs, kept_slots = catalog.choose(name), dict[str, range]()
+    if name is None and (source := logs[0].source) and (moved := why_moved(catalog.location, source.cluster_name)):
+        raise BackupError(f"{moved}, which has the newer writes. To use this one, give:{catalog.options_for(logs)}")
     if len(logs) > 1:
         groups = Groups(catalog, logs, moment if isinstance(moment, Time) else None, warn)
         logs, kept_slots = groups.select(reads_data=reads_data)

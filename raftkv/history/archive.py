@@ -103,9 +103,9 @@ class Archive:
         self._root = root
         self._state = state
         self._read_log = read_log
-        self._keep_ms = keep_ms
+        self.keep_ms = keep_ms
         self._max_bytes = max_bytes
-        self._is_uploaded = is_uploaded
+        self.is_uploaded = is_uploaded
         self._origin: Origin | None = None
         self._resume_ms = 0
 
@@ -199,7 +199,7 @@ class Archive:
             if not run:
                 return
             span.append(run)
-            if self._is_uploaded and any(record.kind != EntryKind.BATCH for record in run):
+            if self.is_uploaded and any(record.kind != EntryKind.BATCH for record in run):
                 span.unstamped_ms = update.now_ms
 
     def _needs_checkpoint(self, update: Update) -> bool:
@@ -210,7 +210,7 @@ class Archive:
             span.last < update.position.index
             or span.last - span.index >= SPAN_ENTRIES
             or span.log_bytes >= min(SPAN_BYTES, self._max_bytes // SPANS)
-            or 0 < span.first_ms < update.now_ms - self._keep_ms // SPANS
+            or 0 < span.first_ms < update.now_ms - self.keep_ms // SPANS
         )
 
     def _begin_span(self, update: Update) -> None:
@@ -255,7 +255,7 @@ class Archive:
 
     def _oldest_is_unneeded(self, now_ms: int, size: int) -> bool:
         oldest, *later = self.spans
-        since_ms = now_ms - self._keep_ms
+        since_ms = now_ms - self.keep_ms
         if later:
             # A no-op or a configuration has the clock of the last write, so on an idle cluster it looks expired at once.
             # No query needs it, but without it the continuous backup would have a gap.

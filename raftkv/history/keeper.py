@@ -11,7 +11,7 @@ import secrets
 import threading
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -94,7 +94,7 @@ class Keeper:
         self._waiting: deque[Update | None] = deque()
         """None stands for deleting everything."""
         self._lock = threading.Lock()
-        self._working = False
+        self._working = self._has_started = self._has_timer = False
         self._idle_ms = 0
         self._limited_by = ""
         self._purging: int | None = None
@@ -108,13 +108,27 @@ class Keeper:
 
     def start(self) -> None:
         """Begin to keep the history, or if that is turned off, delete what an earlier run kept."""
+        self._has_started = True
         if not self._context.keep_ms:
+            self._replica.on_applied, self._records = None, []
+            self._cancel_queries("the history was turned off")
+            self._waiting.clear()
             self._waiting.append(None)
             self._work()
             return
         self._replica.on_applied = self._applied
         self._update()
-        self._context.after(UPDATE_MS, self._on_timer)
+        if not self._has_timer:
+            self._has_timer = True
+            self._context.after(UPDATE_MS, self._on_timer)
+
+    def configure(self, keep_ms: int, *, is_uploaded: bool) -> None:
+        """Change how far back the history reaches, before or after `start`. `is_uploaded` is that of `Archive`."""
+        is_switched = bool(keep_ms) != bool(self._context.keep_ms)
+        self._context = replace(self._context, keep_ms=keep_ms)
+        self._archive.keep_ms, self._archive.is_uploaded = keep_ms, is_uploaded
+        if is_switched and self._has_started:
+            self.start()
 
     def report(self) -> HistoryReport:
         """Return how far back the history reaches."""
@@ -152,6 +166,8 @@ class Keeper:
 
     def _queue_update(self) -> None:
         replica, machine, space = self._replica, self._replica.machine, self._replica.space
+        if not self._context.keep_ms:
+            return
         if space.files_lost:  # the directory may be empty, and must stay so
             self._waiting.clear()
         elif replica.raft.quarantined is not None:  # the checkpoints and digests may be as wrong as the state

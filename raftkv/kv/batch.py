@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.errors import StateDamaged
+from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.kv.shards.steps import Step
 
 FORMAT_VERSION = 1
@@ -101,6 +102,7 @@ class Batch(Struct, frozen=True, array_like=True):
         registry_bytes: from version 5 on, trims the registry's history towards this size; see `node.registry_quota`.
         script_delays_ms: from version 7 on, how long the dry run had taken after a number of scripts, if that was long
             and a logged read followed; see `kv.commands.short_read`.
+        settings: from version 9 on, replaces the stored settings; see `kv.cluster_settings`.
     """
 
     format: int
@@ -113,6 +115,7 @@ class Batch(Struct, frozen=True, array_like=True):
     step: Step | None = None
     registry_bytes: int | None = None
     script_delays_ms: dict[int, int] | None = None
+    settings: ClusterSettings | None = None
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -122,8 +125,10 @@ _offsets_decoder = msgspec.msgpack.Decoder(WallOffsets)
 
 def encode_batch(batch: Batch) -> bytes:
     """Encode `batch` as the payload of a BATCH entry."""
-    if batch.script_delays_ms is not None:
+    if batch.settings is not None:
         return _encoder.encode(batch)
+    if batch.script_delays_ms is not None:
+        return _encoder.encode(msgspec.structs.astuple(batch)[:10])
     if batch.registry_bytes is not None:
         return _encoder.encode(msgspec.structs.astuple(batch)[:9])
     if batch.step is not None:

@@ -25,6 +25,7 @@ import msgspec
 from raftkv.errors import BackupError
 from raftkv.kv import digest as digests
 from raftkv.kv.batch import NO_OFFSETS, WallOffsets, encode_offsets
+from raftkv.kv.cluster_settings import SETTINGS_ROW, decode_settings, encode_settings
 from raftkv.kv.coordination import expiry, hash_feeds, history, tasks
 from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASES, prefix_end, u64
 from raftkv.kv.databases import SPACES
@@ -42,7 +43,13 @@ COUNTER_NAMES: Final = (b"change", b"lease", b"task", b"ticket", hash_feeds.COUN
 
 
 def begin_restored_state(
-    store: Store, now_us: int, configuration: bytes, *, new_cluster: bool = False, suspension: str = RESTORED
+    store: Store,
+    now_us: int,
+    configuration: bytes,
+    *,
+    new_cluster: bool = False,
+    suspension: str = RESTORED,
+    keeps_location: bool = False,
 ) -> Position:
     """Rewrite the state in `store` for a restore at the Unix time `now_us`, and return its new position.
 
@@ -52,6 +59,7 @@ def begin_restored_state(
         configuration: the encoded configuration of the new cluster.
         new_cluster: give it a founding id of its own, because it is not a new epoch of the original.
         suspension: the reason for which a sharded group is suspended.
+        keeps_location: keep a stored `backup_to`, because the result is known to take the original's place.
 
     Raises:
         BackupError: the state already has a number that is not below `now_us`, so the clock is wrong.
@@ -74,6 +82,9 @@ def begin_restored_state(
         if new_cluster:  # a copy must not contact the groups of the original
             shards = msgspec.structs.replace(shards, family=b"", groups=())
         writes[SHARDS_ROW] = encode_state(msgspec.structs.replace(shards, suspended=suspension))
+    if (row := store.get(SETTINGS_ROW)) is not None:
+        inherited = decode_settings(row).restored(new_cluster=new_cluster, keeps_location=keeps_location)
+        writes[SETTINGS_ROW] = encode_settings(inherited)
     cleared = [(HISTORY, prefix_end(HISTORY))]
     for table in (NODE_SESSIONS, CLIENT_SESSIONS):
         cleared += [(table.sessions, table.sessions_end), (table.replies, table.replies_end)]

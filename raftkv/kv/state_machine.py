@@ -43,6 +43,7 @@ from raftkv.kv.batch import (
     encode_offsets,
 )
 from raftkv.kv.cleanup_debt import NO_DEBT, decode_debt, encode_debt
+from raftkv.kv.cluster_settings import SETTINGS_ROW, decode_settings, encode_settings
 from raftkv.kv.command_loop import ApplyPhase as ApplyPhase
 from raftkv.kv.command_loop import run_commands
 from raftkv.kv.commands.strings import Get, RewrittenBytes
@@ -292,6 +293,8 @@ class KvMachine:
         """The cluster's founding id (`kv.founding`); empty until an entry has stored it."""
         self.shards: ShardState | None = decode_state(store.get(SHARDS_ROW))
         """The group's slots (`kv.shards`); None unless sharding is enabled."""
+        self.settings = decode_settings(store.get(SETTINGS_ROW))
+        """The cluster's stored settings (`kv.cluster_settings`)."""
         self._shard_cursor = store.get(shard_sweep.CURSOR_ROW)
         self._collections = int.from_bytes(store.get(COLLECTIONS_ROW) or b"")
         self._bounds: dict[bytes, Bounds] = {}
@@ -557,6 +560,8 @@ class KvMachine:
         if batch.registry_bytes is not None and changes.rules.trims_registry_history:
             yield ApplyPhase.COMPUTE
             registry_history.trim(changes, batch.registry_bytes)
+        if batch.settings is not None and changes.rules.stores_settings:
+            changes.rows[SETTINGS_ROW] = encode_settings(batch.settings)
         cleaned = len(changes.rows) if changes.has_backlog else 0
         if self.local.authors and dry_run is None and self._authors_in(batch):
             changes.mark()
@@ -857,6 +862,8 @@ class KvMachine:
             self.founding = changes.rows.get(FOUNDING_ROW) or b""
         if SHARDS_ROW in changes.rows:
             self.shards = decode_state(changes.rows[SHARDS_ROW])
+        if SETTINGS_ROW in changes.rows:
+            self.settings = decode_settings(changes.rows[SETTINGS_ROW])
         if FLAGS_ROW in changes.rows:
             self._stored_flags = changes.rows[FLAGS_ROW]
         if RANKS_ROW in changes.rows:

@@ -91,6 +91,9 @@ class Store(Rows, Protocol):
     def size_bytes(self) -> int:
         """Return the space that the rows take, with those that are not flushed or not reclaimed yet. Does not block."""
 
+    def set_quota(self, quota_bytes: int | None) -> None:
+        """Have `reclaim` keep the store below this size. The writer repeats the call periodically."""
+
     def quota_slack_bytes(self) -> int:
         """Return by how much `size_bytes` may exceed the quota, because `reclaim` expects to free that much."""
 

@@ -8,6 +8,8 @@ timers and I/O. Nothing here opens a socket, starts a thread or reads a system c
 - `driver`: the loop iteration and the tick timer. Its docstring gives the order of an iteration.
 - `peer_events`: passes peer messages and connection changes to the components.
 - `health`: the health reports that nodes exchange.
+- `stored_settings`: changes and follows the settings that the cluster stores.
+- `backup_agreement`: keeps a voter with odd backup settings from uploading and from leading.
 - `commit_notifier`: sends the commit index to followers when no append carries it.
 - `registry_quota`: trims the registry's history when the quota runs short.
 - `shutdown`: graceful shutdown.

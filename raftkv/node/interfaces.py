@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from raftkv.codec.attendance import MemberKind
 from raftkv.codec.group_messages import GroupMessage
+from raftkv.codec.peer_messages import BackupSetup
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
@@ -115,6 +116,8 @@ class NodeConfig(Struct, frozen=True, kw_only=True):
     """These two are from the node's identity."""
     backup_key_hash: bytes | None = None
     """For comparison with the other groups; see `ShardContext`."""
+    backup: BackupSetup = BackupSetup()
+    follows_stored_settings: bool = True
     restored: bool = False
     """The operator declares that the data directory may be an old copy."""
     trust_copy: str | None = None

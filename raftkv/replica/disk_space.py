@@ -291,10 +291,9 @@ class DiskSpace:
 
     def _check_quota(self) -> int:
         """Update `over_quota`, and return by how much the state may grow within the quota."""
-        quota = self.quota_bytes
-        if quota is None:
-            return _AMPLE_BYTES
-        room = min(quota + self._state.store.quota_slack_bytes() - self.store_bytes, quota)
+        quota, store = self.quota_bytes, self._state.store
+        store.set_quota(quota)
+        room = _AMPLE_BYTES if quota is None else min(quota + store.quota_slack_bytes() - self.store_bytes, quota)
         over = room <= 0
         if over != self.over_quota:
             self.over_quota = over

@@ -4,6 +4,8 @@ Lifecycle:
 
 - `server`: `Server`, which opens, listens, runs, drains and closes.
 - `settings`: the settings that users give, and their validation.
+- `effective_settings`: combines them with those that the cluster has stored.
+- `settings_requests`: serves `raftkv config get`, `set` and `unset`.
 - `settings_file`: checks the keys and value types of a settings file.
 - `node_config`: translates those settings for the node's components.
 - `startup/`: opens the data directory, and decides whether the node resumes, joins or founds a cluster.

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from raftkv.codec.group_messages import Report
 from raftkv.kv.acl.users import OPEN_DEFAULT, UserTable
+from raftkv.kv.cluster_settings import encode_settings
 from raftkv.kv.shards.state import Group, ShardState, Split
 from raftkv.kv.shards.steps import REPLACED, Learn, Suspend
 from raftkv.shards.former_members import present_members, with_former_members
@@ -90,7 +91,12 @@ class Gossip:
 
     def settings(self) -> dict[str, bytes]:
         """Return this node's values of the settings that must be the same in all groups that use them."""
-        found = {"notify_keyspace_events": self._group.replica.machine.notification_flags.encode()}
+        machine = self._group.replica.machine
+        stored = encode_settings(replace(machine.settings, moving_from=None, dropped_backup_to=""))
+        found = {
+            "notify_keyspace_events": machine.notification_flags.encode(),
+            "a value of `raftkv config set`": hashlib.sha256(stored).digest()[:8],
+        }
         backup_key = self._group.context.backup_key
         return found if backup_key is None else found | {"backup_key_file": backup_key}
 

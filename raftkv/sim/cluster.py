@@ -28,6 +28,7 @@ from raftkv.sim.faults.membership import handle_orphans, replace_awaited_voters
 from raftkv.sim.faults.plan import PlannedFault, PlanSubset, draw_plan, stream
 from raftkv.sim.faults.process import MAX_CLOCK_RATE
 from raftkv.sim.faults.scheduler import MESSAGE_FAULTS, FaultScheduler
+from raftkv.sim.faults.settings import check_settled
 from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
 from raftkv.sim.liveness import RECOVERY_TIMEOUT_MS, LivenessChecker, compare_states
 from raftkv.sim.node import SimNode
@@ -234,6 +235,9 @@ class Cluster:
         self.recovery_ms = first_ms
         if self.swarm.outdated:
             finish_upgrade(self.faults)
+            liveness.recover(self.nodes)
+        if self.swarm.rates.configure:
+            check_settled(self.faults)
             liveness.recover(self.nodes)
         if self.swarm.coordination:
             self.coordination.finish()

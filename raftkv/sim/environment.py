@@ -28,6 +28,8 @@ class Tuning(Struct, frozen=True, kw_only=True):
     autopilot: AutopilotSettings = AutopilotSettings()
     preferred_leaders: tuple[NodeId, ...] = ()
     """The nodes that have a higher leader priority than the others."""
+    odd_backups: tuple[NodeId, ...] = ()
+    """If there are any, the nodes have a backup location, and these have another one."""
     temporary_members: bool = False
     """Whether the nodes that join are ephemeral, or readers. Their data ends only once they have closed and have no
     vote, to stay within the fault budget; after any other stop they act as nodes that were cut off."""

@@ -4,6 +4,7 @@ import io
 from contextlib import contextmanager
 from itertools import count
 
+import pytest
 from msgspec.structs import replace
 
 from raftkv.backup.manifest import state_facts
@@ -17,6 +18,7 @@ from raftkv.continuous.header import Header, log_name
 from raftkv.continuous.pieces import Point
 from raftkv.continuous.requests import Audit, FindFork, Open, Prune, Session
 from raftkv.continuous.selection import select
+from raftkv.errors import BackupError
 from raftkv.history.spans import Record
 from raftkv.kv.restore import begin_restored_state
 from raftkv.raft.membership import encode_configuration
@@ -262,3 +264,24 @@ def next_epoch_of(cluster, at=None, *, clock_ahead_ms=0):
     begin_restored_state(copy.store, bucket.now_ms * 1000, encode_configuration(Configuration()))
     origin = cluster.origin | {"epoch": source.epoch + 1}
     return Cluster(bucket, store=copy.store, origin=origin, begun_ms=bucket.now_ms + clock_ahead_ms)
+
+
+def founded(bucket=None, incarnation=1):
+    """Return a cluster whose backups show which founding they are from."""
+    return Cluster(bucket, origin={"incarnations": (incarnation,)})
+
+
+def running(cluster, keep_in_line=None):
+    cluster.back_up(keep_in_line=keep_in_line)
+    cluster.pieces(2)
+    return cluster
+
+
+def assert_refused(*clusters):
+    bucket = clusters[0].bucket
+    with pytest.raises(BackupError) as refusal:
+        bucket.restored()
+    for cluster in clusters:
+        assert f"--log {cluster.log}" in str(refusal.value)
+        assert bucket.restored(log=cluster.log) == cluster.state
+        assert cluster.fork()

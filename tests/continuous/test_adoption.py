@@ -6,12 +6,7 @@ from raftkv.admin.backups.pruning import Pruning
 from raftkv.backup.retention import SUPERSEDED_GRACE_MS, name_of
 from raftkv.continuous.catalog import Catalog
 from raftkv.errors import BackupError
-from tests.continuous.model import Cluster, Killed, heir_of, next_epoch_of
-from tests.continuous.test_descent import assert_refused, running
-
-
-def founded(bucket=None, incarnation=1):
-    return Cluster(bucket, origin={"incarnations": (incarnation,)})
+from tests.continuous.model import Cluster, Killed, assert_refused, founded, heir_of, next_epoch_of, running
 
 
 def logs_in(bucket):

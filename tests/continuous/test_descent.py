@@ -6,23 +6,7 @@ from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.times import log_at
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place, Time
-from tests.continuous.model import Cluster, heir_of
-
-
-def running(cluster, keep_in_line=None):
-    cluster.back_up(keep_in_line=keep_in_line)
-    cluster.pieces(2)
-    return cluster
-
-
-def assert_refused(*clusters):
-    bucket = clusters[0].bucket
-    with pytest.raises(BackupError) as refusal:
-        bucket.restored()
-    for cluster in clusters:
-        assert f"--log {cluster.log}" in str(refusal.value)
-        assert bucket.restored(log=cluster.log) == cluster.state
-        assert cluster.fork()
+from tests.continuous.model import Cluster, assert_refused, heir_of, running
 
 
 def test_unrelated_clusters_are_refused():

@@ -5,6 +5,7 @@ from contextlib import suppress
 
 import msgspec
 
+from raftkv.backup.moved import decode_moves
 from raftkv.codec.envelope import wrap
 from raftkv.continuous import header
 from raftkv.continuous.pieces import ROOT, Content, Keys, Piece, PieceCodec, Point, framed, parse_name
@@ -15,7 +16,7 @@ from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 from tests.kv.driver import empty_store
 
-FILE, PAYLOAD, BODY, NAME, HEADER = range(5)
+FILE, PAYLOAD, BODY, NAME, HEADER, MOVED = range(6)
 PIECE = Piece(9, 4, 6, "1" * 16, ROOT)
 
 
@@ -23,6 +24,9 @@ def _read(layer, data):
     if layer == NAME:
         piece = parse_name(name := data.decode(errors="replace"))
         expect(piece is None or str(piece) == name, "a piece would be read under another name")
+    elif layer == MOVED:
+        moves = decode_moves(data) or {}
+        expect(all(isinstance(to, str) for to in moves.values()), "a new location is not text")
     elif layer == HEADER:
         found = header.decode_header(wrap(header.MAGIC, header.FORMAT_VERSION, data))
         expect(found is None or header.decode_header(header.encode_header(found)) == found, "a header has changed")
@@ -35,7 +39,7 @@ def _read(layer, data):
 
 def run(data):
     """Check that reading raises only `BackupError`, and needs little memory. Deflate expands by at most 1032."""
-    layer, rest = int.from_bytes(data[:1]) % 5, data[1:]
+    layer, rest = int.from_bytes(data[:1]) % 6, data[1:]
     bounded(data, lambda: _read(layer, rest), steps=2_000 + 10 * len(data), peak_bytes=1_000_000 + 50_000 * len(data))
 
 
@@ -46,7 +50,7 @@ def seeds():
     payload = zlib.compress(body, 0)
     ancestor = header.Ancestor("raftkv-log-00000000-00000000", (9, 6), 6, 10)
     about = msgspec.json.encode(header.Header(source_of(empty_store()), (ancestor,)))
-    inputs = (framed(bytes(16), 1, payload), payload, body, str(PIECE).encode(), about)
+    inputs = (framed(bytes(16), 1, payload), payload, body, str(PIECE).encode(), about, b'{"raftkv": "s3://new"}')
     return [bytes([layer]) + data for layer, data in enumerate(inputs)]
 
 

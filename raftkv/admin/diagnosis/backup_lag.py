@@ -60,15 +60,18 @@ def backup_summary(admin: Admin, status: ClusterStatus) -> str:
 
 def backup_fault(admin: Admin, status: ClusterStatus, timeout_s: float) -> str:
     """Return why the backup of a group will stay useless until the operator acts; otherwise an empty string."""
-    if status.report is None or status.report.backup_log is None or status.leader != status.report.name:
+    report = status.report
+    if report is None or report.name != status.leader:
         return ""
-    leader, log = admin.at_leader(status), status.report.backup_log
-    with suppress(RaftkvError):  # the wait only has the leader look for a fork
-        leader.ask("RAFTKV.WAITBACKUP", str(_LOOK_MS), timeout_s=timeout_s)
-    with suppress(RaftkvError):
-        if (report := leader.status(timeout_s=timeout_s).report) is not None:
-            log = report.backup_log or log
-    return f"the backup has forked: {problem_of(log)}" if log.forked else ""
+    if report.backup_log is not None:
+        leader = admin.at_leader(status)
+        with suppress(RaftkvError):  # the wait only has the leader look at its location
+            leader.ask("RAFTKV.WAITBACKUP", str(_LOOK_MS), timeout_s=timeout_s)
+        with suppress(RaftkvError):
+            report = leader.status(timeout_s=timeout_s).report or report
+    if report.backup_log is not None and report.backup_log.forked:
+        return f"the backup has forked: {problem_of(report.backup_log)}"
+    return report.backup_fault and f"the backup needs attention: {report.backup_fault}"
 
 
 def problem_of(log: BackupLogReport) -> str:

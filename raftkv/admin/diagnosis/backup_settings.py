@@ -1,7 +1,7 @@
 """Finds the voters whose backups go elsewhere, or are encrypted differently, than those of the others.
 
-Whichever voter leads writes the backup with its own settings, and reports success. So only a comparison shows this.
-It cannot show which value is the intended one, so it names the voters that differ from the most common one.
+Such a voter makes no backups (`node.backup_agreement`), which otherwise shows only once it leads. A comparison
+cannot show which value is the intended one, so it names the voters that differ from the most common one.
 """
 
 from __future__ import annotations
@@ -36,17 +36,14 @@ def differences(survey: Survey) -> Iterator[tuple[str, str]]:
     """Yield each difference between the voters of one group, with the next step."""
     change = "in its settings and in the directory of `raftkv init`, and restart those that change"
     for name, usual in _differing(_location_hashes(survey)):
-        problem = (
-            f"{name} has another backup_to than {usual}; unless both lead to one place, each lacks the writes that go "
-            "to the other"
-        )
-        yield problem, f"give every voter the same backup_to, {change}"
+        problem = f"{name} has another backup_to than {usual}, so it makes no backups while it leads"
+        yield problem, f"run `raftkv config set backup_to`, or give every voter the same backup_to, {change}"
     keyed = {name: [hashed] for name, hashed in survey.passphrase_hashes.items() if hashed}
     advice = f"give every voter the same backup_key_file, {change}"
     for name in survey.passphrase_hashes if keyed else ():
         if name not in keyed:
-            problem = f"{name} has no backup_key_file, unlike {', '.join(keyed)}, so it writes unencrypted backups"
-            yield f"{problem} while it leads", f"{advice}; `raftkv backup list` shows which backups are encrypted"
+            problem = f"{name} has no backup_key_file, unlike {', '.join(keyed)}, so it makes no backups"
+            yield f"{problem} while it leads", advice
     for name, usual in _differing(keyed):
         problem = f"the backup_key_file of {name} has another passphrase than that of {usual}"
         yield problem, f"{advice}; keep both passphrases, because a restore may need either"
@@ -60,4 +57,4 @@ def differences_between(groups: Mapping[str, Survey]) -> Iterator[tuple[str, str
     for name, usual in _differing(hashes):
         voters = ", ".join(backup_voters(groups[name]))
         problem = f"group {name} ({voters}) has another backup_to than {usual}, so no location holds the whole cluster"
-        yield problem, "give the nodes of all groups the same backup_to, also in the directory of `raftkv init`"
+        yield problem, "give all groups one location with `raftkv config set backup_to`"

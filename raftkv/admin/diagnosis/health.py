@@ -14,7 +14,7 @@ from raftkv.errors import RaftkvError
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The result of `raftkv health`. `healthy` means that the cluster has a quorum and no forked backup."""
+    """The result of `raftkv health`. `healthy` means that the cluster has a quorum and no `backup_fault`."""
 
     healthy: bool
     summary: str

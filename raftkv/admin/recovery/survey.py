@@ -99,15 +99,16 @@ def _parsed(addresses: Mapping[NodeId, str]) -> dict[NodeId, Address]:
 
 
 async def read_backups(ports: PeerPorts, survey: Survey, choice: BackupChoice, reporter: Reporter) -> list[Backup]:
-    """Have the nodes read the location of `choice`, or else each of their own. The newest node is asked first.
+    """Have the nodes read the location of `choice`, or the stored one, or else their own. The newest node is asked first.
 
     Raises:
         BackupError, InvalidRequest: no node can read one of the locations.
     """
     nodes = [*survey.holders, *(one for _, one in sorted(survey.answers.items()) if one.holding is None)]
     readers: dict[str, list[NodeId]] = {}
+    stored = next((one.backup_to for one in nodes[:1] if one.is_backup_to_stored), "")
     for one in nodes:
-        if location := choice.location or one.backup_to:
+        if location := choice.location or stored or one.backup_to:
             readers.setdefault(location, []).append(one.name)
     found = [await _read(ports, names, replace(choice, location=where), reporter) for where, names in readers.items()]
     return [one for one in found if one is not None]

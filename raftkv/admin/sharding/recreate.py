@@ -25,6 +25,7 @@ from raftkv.backup.manifest import Source
 from raftkv.backup.pages import decode_page
 from raftkv.backup.restore import Target, restore
 from raftkv.kv.acl.users import SUMMARY, USERS
+from raftkv.kv.cluster_settings import SETTINGS_ROW
 from raftkv.kv.encoding import FOUNDING_ROW, OFFSETS_ROW, ORDERED, STATE_ROW
 from raftkv.kv.founding import FOUNDING_BYTES
 from raftkv.kv.notifications.flags import FLAGS_ROW
@@ -32,7 +33,7 @@ from raftkv.kv.shards.state import SHARDS_ROW, ShardState, encode_state
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.slots import HOME
 
-_KEPT_ROWS: Final = (STATE_ROW, OFFSETS_ROW, FLAGS_ROW)
+_KEPT_ROWS: Final = (STATE_ROW, OFFSETS_ROW, FLAGS_ROW, SETTINGS_ROW)
 _KEPT_PREFIXES: Final = (USERS.prefix, SUMMARY.prefix, ORDERED + b"Y")
 """The users, their summary, the scripts and the libraries."""
 
@@ -57,7 +58,7 @@ def recreate_group(name: str, survivor: FoundGroup, admin: Admin, target: Target
     with tempfile.TemporaryDirectory() as directory:
         location = locate(str(Path(directory, "empty")), what="the temporary directory")
         write_backup(location, source, [page])
-        restore(Backup(location, None), target, WAL_SETTINGS)
+        restore(Backup(location, None), replace(target, keeps_location=True), WAL_SETTINGS)
 
 
 def _shared_rows(source: Source, pages: Iterator[bytes]) -> tuple[Source, dict[bytes, bytes]]:

@@ -2,6 +2,7 @@
 
 ::
 
+    service.py        starts and stops the parts below, and replaces them when the settings change
     export.py         serves a consistent copy of the state, a page at a time
     schedule.py       the leader's full backups
     uploader.py       uploads new entries for the continuous backup

@@ -20,10 +20,15 @@ class LoopBridge:
 
     def __init__(self, runtime: EventLoopRuntime) -> None:
         self._runtime = runtime
+        self._is_closed = False
+
+    def close(self) -> None:
+        """End the threads that use this bridge, as a halt of the node would."""
+        self._is_closed = True
 
     def is_stopping(self) -> bool:
-        """Return whether the node has halted."""
-        return self._runtime.halted
+        """Return whether the node has halted, or the bridge is closed."""
+        return self._runtime.halted or self._is_closed
 
     def call_soon(self, call: Callable[[], None]) -> None:
         """Have `call` made on the event loop, without waiting for it."""
@@ -39,6 +44,8 @@ class LoopBridge:
         future: Future[_Result] = Future()
 
         def run() -> None:
+            if self._is_closed:  # the caller may have left, and would not release what the call takes
+                return
             try:
                 future.set_result(call())
             except (Refused, InvalidRequest) as error:

@@ -182,7 +182,8 @@ class LogUpkeep:
         position, tip = self.position, self.position.mark.tip
         header = self.header = Header(self._loop.on_loop(self._describe), self._ancestors)
         has_name = bool(header.source.founding or header.ancestors)  # the founding id will be part of it
-        is_new = worker.call(Open(header, self.settings.restore_if_empty, has_name, self._begun_ms))
+        checks_move = not self._schedule.is_arriving
+        is_new = worker.call(Open(header, self.settings.restore_if_empty, has_name, self._begun_ms, checks_move))
         if (vanished := position.vanished) is not None and worker.call(Has({vanished})):
             position.destination_returned()
         elif is_new and tip is not None and self._schedule.may_be_mount:
@@ -217,7 +218,7 @@ class LogUpkeep:
             self._next_fork_check_s = time.monotonic() + FORK_CHECK_EVERY_S
 
     def _look_for_fork(self, worker: Worker) -> None:
-        fork = worker.call(FindFork())
+        fork = worker.call(FindFork(checks_move=not self._schedule.is_arriving))
         earlier, self.fork = self.fork, fork
         if fork and not earlier:
             self._events.error("backup_log_ambiguous", reason=fork)

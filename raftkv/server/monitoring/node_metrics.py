@@ -131,7 +131,7 @@ def _groups(io: NodeIo) -> Iterator[Metric]:
 
 
 def _backups(io: NodeIo) -> Iterator[Metric]:
-    if (backups := io.backups) is None:
+    if (backups := io.backups.schedule) is None:
         return
     yield gauge(
         "raftkv_backup_last_success_timestamp_seconds",
@@ -140,7 +140,7 @@ def _backups(io: NodeIo) -> Iterator[Metric]:
     )
     yield gauge("raftkv_backup_interval_seconds", "The interval between scheduled backups", backups.interval_ms / 1000)
     yield counter("raftkv_backup_failures_total", "Scheduled backups that failed on this node", backups.failures)
-    if (log := io.reporter.backup_log()) is None:
+    if (log := io.backups.log_report()) is None:
         return
     yield gauge(
         "raftkv_backup_log_lag_seconds",

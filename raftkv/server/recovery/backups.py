@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from urllib.parse import urlsplit
 
 from raftkv.backup.hashes import normal_forms
 from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, reported
 from raftkv.backup.manifest import MANIFEST_FILE, Source
 from raftkv.backup.redaction import redacted
-from raftkv.backup.urls import is_s3_or_sftp
+from raftkv.backup.stored_location import resolve, stored_form
+from raftkv.backup.urls import is_sftp
 from raftkv.codec.recovery import BackupChoice, Holding, Reach
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay
 from raftkv.continuous.selection import select
-from raftkv.errors import BackupError, InvalidRequest
+from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.history.protocol import Moment, Place, Time
 from raftkv.server.recovery.survivor import SurvivorData
 from raftkv.server.settings import NodeSettings
@@ -25,15 +27,17 @@ from raftkv.slots import HOME
 def permitted_location(settings: NodeSettings, asked: str) -> str:
     """Return the location `asked` with the node's own login. Raises `InvalidRequest` if the node may not read it."""
     own = settings.backup_to
-    forms, own_forms = normal_forms(asked), set() if own is None else normal_forms(own)
-    if own is not None and forms & own_forms:
+    if own is not None and normal_forms(asked) & normal_forms(own):
         return own
-    if is_s3_or_sftp(asked) or all(any(form.startswith(f"{one}/") for one in own_forms) for form in forms):
+    if is_sftp(asked) and "@" in urlsplit(asked).netloc:  # the operator has given a login
         return asked
-    raise InvalidRequest(
-        f"{settings.name} reads only S3, SFTP and what is in its backup_to, and {redacted(asked)} is none of these; "
-        "restore it on a node's machine with --data-dir"
-    )
+    try:
+        return resolve(stored_form(asked), own)
+    except InvalidSettings as error:
+        raise InvalidRequest(
+            f"{settings.name} reads only S3, SFTP and what is in its backup_to, and cannot use {redacted(asked)}; "
+            "restore it on a node's machine with --data-dir"
+        ) from error
 
 
 @contextmanager

@@ -160,12 +160,14 @@ class RecoveryRequests:
         settings, record = self._settings, self._record
         if self._stop.is_set() or (self._held is not None and self._held.is_leaving):
             raise Unavailable(f"{settings.name} is reopening its data directory, or stopping")
+        stored = "" if self._io is None else self._io.node.settings.followed.backup_to
         return replace(
             self._describe_phase(),
             status=self._status(),
             recovery=None if record is None else record.recovery,
             is_finished=record is not None and record.stage is Stage.FINISHED,
-            backup_to=without_password(settings.backup_to or ""),
+            backup_to=stored or without_password(settings.backup_to or ""),
+            is_backup_to_stored=bool(stored),
             is_server=not (settings.embedded or settings.restore_if_empty or settings.data_dir is None),
         )
 
@@ -260,7 +262,9 @@ class RecoveryRequests:
             raise Unavailable(f"{first} is becoming a standby again")
 
     async def _confirm_backup(self, io: NodeIo) -> None:
-        if (log := io.backup_log) is None:
+        if problem := io.node.backup_agreement.verdict.problem:
+            raise Unavailable(f"the backup is not confirmed: {problem}")
+        if (log := io.backups.log) is None:
             return
         if (term := io.node.replica.term) != self._ticket[0]:
             self._ticket = term, log.request_confirmation()

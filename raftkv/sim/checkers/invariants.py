@@ -171,7 +171,10 @@ class ClusterChecker:
                 self._configurations.append((index, term, decode_configuration(payload)))
                 self.versions.check_configuration(index, self._configurations[-1][2].members)
             elif payload is not None:
-                self.versions.check_batch(index, decode_batch(payload).machine_version)
+                batch = decode_batch(payload)
+                self.versions.check_batch(index, batch.machine_version)
+                if batch.settings is not None:
+                    self.versions.check_settings(index, batch.settings)
             self._update_model(index, term, payload if kind is EntryKind.BATCH else None)
         elif known != identity:
             raise Violation(

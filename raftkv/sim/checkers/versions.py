@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.kv.versions import FIRST_VERSION
+from raftkv.kv.versions.rules import RULES
 from raftkv.raft.types import Index, Member, NodeId
 from raftkv.sim.trace import Violation
 
@@ -28,6 +30,7 @@ class VersionChecker:
         """The version of the newest batch."""
         self.members: tuple[Member, ...] = ()
         """The members in the newest configuration."""
+        self._changes: int | None = None
 
     def check_batch(self, index: Index, version: int) -> None:
         """Check that the version never falls, and rises only as far as every member supports and allows."""
@@ -43,6 +46,15 @@ class VersionChecker:
                 raise Violation(
                     "version held", f"entry {index} raises the version to {version} while {holding} hold it back"
                 )
+
+    def check_settings(self, index: Index, settings: ClusterSettings) -> None:
+        """Check that the version stores them, and that no change was lost. `sim.faults.settings` counts them up."""
+        changes, before = settings.numbers["backup_keep"], self._changes
+        if not RULES[self.version].stores_settings:
+            raise Violation("version supported", f"entry {index} holds settings at version {self.version}")
+        if before is not None and changes != before + 1:
+            raise Violation("settings order", f"entry {index} holds change {changes} of the settings, after {before}")
+        self._changes = changes
 
     def check_configuration(self, index: Index, members: tuple[Member, ...]) -> None:
         """Check that every member can apply the log."""

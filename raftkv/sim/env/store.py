@@ -121,6 +121,9 @@ class ModelStore(ModelView):
     def size_bytes(self) -> int:
         return sum(map(len, self._rows)) + sum(map(len, self._rows.values()))
 
+    def set_quota(self, quota_bytes: int | None) -> None:
+        """There is no garbage to reclaim."""
+
     def quota_slack_bytes(self) -> int:
         return 0  # the size includes no garbage
 

@@ -8,5 +8,6 @@
 - `disk`: slow, failing, full and corrupt disks. `corruption`: where a WAL may be corrupted.
 - `full_disks`: crashes while a follower drops its state, and the check that it gets one again.
 - `membership`: membership changes.
+- `settings`: changes of the stored settings, and a voter with odd backup settings.
 - `upgrades`: rolling upgrades and rollbacks.
 """

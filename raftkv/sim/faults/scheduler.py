@@ -15,7 +15,7 @@ from typing import Final
 from raftkv.raft import Raft
 from raftkv.raft.types import SnapshotMeta
 from raftkv.sim.env.network import NO_FAULTS
-from raftkv.sim.faults import disk, membership, network, process, upgrades
+from raftkv.sim.faults import disk, membership, network, process, settings, upgrades
 from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.faults.plan import PlannedFault, choices, stream
 from raftkv.sim.node import SimNode
@@ -62,6 +62,7 @@ KINDS: Final[dict[str, Callable[[FaultContext, Random], None]]] = {
     "outage": process.outage,
     "foreign_file": disk.foreign_file,
     "quota": disk.quota,
+    "configure": settings.configure,
 }
 """The function that injects each fault kind of `swarm.Rates`."""
 

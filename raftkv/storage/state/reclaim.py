@@ -211,6 +211,12 @@ class Reclaimer:
         """Whether a compaction is in progress."""
         return self._thread is not None and self._thread.is_alive()
 
+    def set_quota(self, quota_bytes: int | None) -> None:
+        """Follow another quota, unless a compaction is still using the present one."""
+        if quota_bytes != self._quota_bytes and not (self._thread is not None and self._thread.is_alive()):
+            self._quota_bytes = quota_bytes
+            self._live = None if quota_bytes is None else LiveSize(quota_bytes, self._size_bytes())
+
     @property
     def quota_slack_bytes(self) -> int:
         """By how much the database may exceed its quota, because that much may be garbage."""

@@ -293,6 +293,9 @@ class RocksStore:
         self._reclaimer.poll(urgent)
         return not self._reclaimer.stuck
 
+    def set_quota(self, quota_bytes: int | None) -> None:
+        self._reclaimer.set_quota(quota_bytes)
+
     def quota_slack_bytes(self) -> int:
         return self._reclaimer.quota_slack_bytes
 

@@ -355,6 +355,9 @@ class WriteBackStore:
     def size_bytes(self) -> int:
         return self.inner.size_bytes() + self._dirty_bytes
 
+    def set_quota(self, quota_bytes: int | None) -> None:
+        self.inner.set_quota(quota_bytes)
+
     def quota_slack_bytes(self) -> int:
         return self.inner.quota_slack_bytes()
 

@@ -20,7 +20,7 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, WallOffsets, encode_batch
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft import Role
-from raftkv.raft.membership import encode_configuration
+from raftkv.raft.membership import decode_configuration, encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.export import Exports
@@ -61,16 +61,16 @@ class Instance:
     """It is also the replica, the history, the event loop and the logger that the backup's code sees."""
 
     role, ready_to_serve, claim = Role.LEADER, True, ""
-    raft, space = SimpleNamespace(leader="n1"), SimpleNamespace(files_lost="")
+    space = SimpleNamespace(files_lost="")
 
-    def __init__(self, life, name, disk, clock_ahead_ms):
+    def __init__(self, life, name, disk, clock_ahead_ms, *, is_recovered=False):
         self._life, self._scheduler, self._settings = life, life.scheduler, life.settings
         self.process = Process(name, clock_ahead_ms=clock_ahead_ms)
         self.disk = disk
         self.events, self.logged = self, []
         self.uploader = self.failure = self._clock_base_ms = None
         self.halted = self.has_started = self.has_closed = False
-        self._may_be_outdated = disk is not None and not life.settings.take_over
+        self._may_be_outdated = disk is not None and not (life.settings.take_over or is_recovered)
         self.last_write = 0
         self._scheduler.spawn(self._start, self.process)
 
@@ -101,28 +101,17 @@ class Instance:
         self.machine = KvMachine(disk.store)
         self.term = self.machine.applied_term + 1
         disk.history_start = disk.history_start or self._present()
-        exports = Exports(self, disk, disk.identity, self._wall_ms, lambda *timer: None)
-        exports.claim = self.claim
-        loop = LoopBridge(self)
-        schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, loop, self._wall_ms)
+        self.raft = SimpleNamespace(leader="n1", configuration=decode_configuration(disk.configuration))
+        self._exports = Exports(self, disk, disk.identity, self._wall_ms, lambda *timer: None)
+        self._exports.claim = self.claim
         check = OutdatedCheck(settings.data_dir, disk.identity.incarnation, disk, is_only_voter=True)
-        upkeep = LogUpkeep(
-            settings,
-            self,
-            loop,
-            schedule,
-            disk.ancestors,
-            exports.describe_present,
-            outdated_check=check if self._may_be_outdated else None,
-        )
+        upkeep = self._create_backups(check if self._may_be_outdated else None)
         try:
             if upkeep.may_be_outdated:
-                upkeep.check_before_serving(loop.is_stopping)
+                upkeep.check_before_serving(self._loop.is_stopping)
         except BackupError as error:
             self._end_with(error)
             return
-        interval_ms = settings.tuning.backup_log_ms
-        self.uploader = LogUploader(interval_ms, self, self, loop, schedule, upkeep, lambda node: None)
         self.uploader.start()
         if self.applied_index:
             self._apply(EntryKind.NOOP, b"")
@@ -130,8 +119,36 @@ class Instance:
             self._apply(EntryKind.CONFIGURATION, disk.configuration)
         if not self.machine.founding:
             self._execute("DEL nothing")  # the first batch stores the founding id
-        schedule.start(upkeep)
+        self.schedule.start(upkeep)
         self.has_started = True
+
+    def _create_backups(self, check=None):
+        disk, settings, exports = self.disk, self._settings, self._exports
+        loop = self._loop = LoopBridge(self)
+        schedule = self.schedule = BackupSchedule(settings, disk.identity, self, exports, loop, self._wall_ms)
+        upkeep = LogUpkeep(
+            settings, self, loop, schedule, disk.ancestors, exports.describe_present, outdated_check=check
+        )
+        interval_ms = settings.tuning.backup_log_ms
+        self.uploader = LogUploader(interval_ms, self, self, loop, schedule, upkeep, lambda node: None)
+        return upkeep
+
+    def change_settings(self):
+        """Replace the backup's threads in the middle of their work, as `BackupService` does."""
+
+        def replace_threads():
+            self._life.checker.safe_writes()
+            self._loop.close()
+            upkeep = self._create_backups()
+            self.uploader.start(is_replacement=True)
+            self.schedule.start(upkeep)
+            self._life.store.counts["changed settings"] += 1
+            done.append(True)
+
+        done = []
+        if not self.schedule.upkeep.may_be_outdated:
+            self._scheduler.spawn(replace_threads, self.process)
+            self._life.wait_until(lambda: done or not self.serves, "recovery", "the change of the settings")
 
     def _restore(self):
         disk, root, checker = Disk(self._scheduler.rng), self._life.store.connect(), self._life.checker

@@ -14,6 +14,7 @@ from raftkv.server.backup import schedule, upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Instance
 from tests.continuous.simulation.old_disks import return_to_old_disk
+from tests.continuous.simulation.recoveries import recover_last_disk
 from tests.continuous.simulation.rollbacks import RollbackCommand, roll_back_at_random
 from tests.continuous.simulation.scheduler import Scheduler
 from tests.continuous.simulation.store import Store
@@ -58,6 +59,7 @@ class Life:
         self.fault_rate = rng.choice([0, 0.01, 0.04, 0.1])
         self.clocks_step, self._overlaps, self._loses_files = (rng.random() < 0.3 for _ in range(3))
         self._rolls_back, self._returns_to_old_disks = seed % 3 == 2, seed % 4 == 1
+        self._changes_settings, self._recovers = seed % 5 == 3, seed % 2 == 0
         self.has_overlapped = self._has_rolled_back = False
         self.instances, self.copies, self._writes = [], [], count(1)
         self.checker = self.checker_class(self)
@@ -127,6 +129,7 @@ class Life:
         events = [self.write] * 8 + [self._check, self._recover, self._wait_for_backup]
         events += [self._step_clock] * 2 * self.clocks_step
         events += [Instance.purge_history, self._delete_files] * self._loses_files
+        events += [Instance.change_settings] * 2 * self._changes_settings
         return self.rng.choice(events)
 
     def _end(self, instance):
@@ -153,6 +156,8 @@ class Life:
         if not (self.has_overlapped or self.clocks_step):
             self.checker.check_pieces_are_kept()
         self._check(instance)
+        if self._recovers and not (self.has_overlapped or self.clocks_step or self.settings.take_over):
+            recover_last_disk(self)
 
     def _settle_fork(self, error):
         """A rollback to a log that the error names lets the program start."""
@@ -164,10 +169,10 @@ class Life:
 
     # Steps.
 
-    def start(self, disk, *, has_right_clock=False):
+    def start(self, disk, *, has_right_clock=False, **options):
         ahead_ms = self.clock_error() if self.clocks_step and not has_right_clock else 0
         self.trace(f"start with {'its disk' if disk else 'no disk'}, {ahead_ms} ms ahead")
-        self.instances.append(self.instance_class(self, f"run {len(self.instances) + 1}", disk, ahead_ms))
+        self.instances.append(self.instance_class(self, f"run {len(self.instances) + 1}", disk, ahead_ms, **options))
         return self.instances[-1]
 
     def clock_error(self):

@@ -1,0 +1,164 @@
+"""Serves the operator's requests behind `raftkv config get`, `set` and `unset`. `admin.cluster_settings` sends them."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from raftkv.backup.hashes import normal_forms
+from raftkv.backup.stored_location import resolve, stored_form
+from raftkv.codec.operator_requests import (
+    CheckSettings,
+    Done,
+    MarkMoved,
+    ReadSettings,
+    SettingsReport,
+    StoreSettings,
+    Unmarked,
+)
+from raftkv.errors import BackupError, InvalidRequest, InvalidSettings, Unavailable, Uncertain
+from raftkv.kv.cluster_settings import NUMBERS, ClusterSettings
+from raftkv.node.assembly import NodeAssembly
+from raftkv.raft import Role
+from raftkv.server.backup.export import Exports
+from raftkv.server.backup.service import BackupService
+from raftkv.server.effective_settings import as_reason, check_values, in_effect
+from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.peer_transport import PeerNetwork
+from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.settings import NodeSettings
+from raftkv.server.split_commands import backup_key_hash
+from raftkv.shards.former_members import present_members
+from raftkv.slots import HOME
+
+if TYPE_CHECKING:
+    from raftkv.continuous.requests import Request
+
+STORE_TIMEOUT_S: Final = 20.0
+_POLL_S: Final = 0.01
+
+_Result = TypeVar("_Result")
+
+
+class SettingsRequests:
+    """Registers the handlers with `network`. `own` are the node's own settings."""
+
+    def __init__(
+        self,
+        own: NodeSettings,
+        node: NodeAssembly,
+        backups: BackupService,
+        exports: Exports,
+        network: PeerNetwork,
+        runtime: EventLoopRuntime,
+    ) -> None:
+        self._own = own
+        self._node = node
+        self._replica = node.replica
+        self._backups = backups
+        self._exports = exports
+        self._network = network
+        self._runtime = runtime
+        network.operator.register(ReadSettings, self._read, needs_secret=False)
+        network.operator.register(CheckSettings, self._check, needs_secret=False)
+        network.operator.register(StoreSettings, self._store, needs_secret=False)
+        network.operator.register(MarkMoved, self._mark_moved)
+
+    async def _read(self, request: ReadSettings) -> SettingsReport:
+        replica, own, backups = self._replica, self._own, self._backups
+        configuration, shards = replica.raft.configuration, replica.machine.shards
+        others = () if shards is None else [group for group in shards.groups if group.name in shards.ranges]
+        return SettingsReport(
+            group=HOME if shards is None else shards.group,
+            leads=replica.role is Role.LEADER and replica.ready_to_serve and replica.versions.log_is_known,
+            members={member.id: member.peer_address for member in configuration.members},
+            voters=configuration.voters,
+            groups={group.name: {one.name: one.peer for one in present_members(group)} for group in others},
+            stored=self._node.settings.followed if own.restore_if_empty else replica.machine.settings,
+            own_numbers={name: int(value) for name in NUMBERS if (value := getattr(own.tuning, name)) is not None},
+            own_backup_to="" if own.backup_to is None else as_reason(stored_form(own.backup_to)),
+            own_key=backup_key_hash(own),
+            is_current=backups.is_current,
+            has_verified_backup=backups.has_verified_backup(),
+            backup_failure=as_reason(backups.failure()),
+        )
+
+    def _authorize(self, wanted: ClusterSettings) -> None:
+        if self._own.restore_if_empty:
+            raise InvalidRequest(f"{self._own.name} has restore_if_empty, so only its own settings apply")
+        check_values(wanted)
+        if _protected(wanted) != _protected(self._replica.machine.settings) and not self._network.has_secret:
+            raise InvalidRequest(
+                "only a holder of the cluster secret may change backup_to or backup_key_file, and this cluster has "
+                "none; give the nodes a secret_file, or change their own settings"
+            )
+
+    async def _check(self, request: CheckSettings) -> Done:
+        from raftkv.continuous.requests import CheckVacant
+
+        wanted = request.wanted
+        self._authorize(wanted)
+        settings, problem = await asyncio.to_thread(in_effect, self._own, wanted)
+        if problem:
+            raise InvalidRequest(problem)
+        if request.visits_location and settings.backup_to is not None:
+            if not self._replica.ready_to_serve:
+                raise Unavailable(f"{self._own.name} is rebuilding its state")
+            await self._ask_store(settings.backup_to, CheckVacant(self._exports.describe_present()))
+        return Done()
+
+    async def _store(self, request: StoreSettings) -> Done:
+        replica = self._replica
+        self._authorize(request.wanted)
+        if self._runtime.halted:
+            raise Unavailable(f"{self._own.name} is stopping")
+        entry = self._node.settings.propose(request.expected, request.wanted, monotonic_ms())
+        self._node.driver.wake()
+        while replica.applied_index < entry.index:
+            if replica.term != entry.term or replica.role is not Role.LEADER or self._runtime.halted:
+                raise Uncertain(f"{self._own.name} has ceased to lead before the change was committed")
+            await asyncio.tasks.sleep(_POLL_S)
+        if replica.term != entry.term:  # another leader's entry may have taken its place
+            raise Uncertain(f"{self._own.name} has ceased to lead")
+        return Done()
+
+    async def _mark_moved(self, request: MarkMoved) -> Unmarked:
+        from raftkv.continuous.requests import RecordMove
+
+        where, left = self._backups.settings.backup_to, self._replica.machine.settings.moving_from
+        if where is None or left is None or not self._backups.has_verified_backup():
+            raise Unavailable("the new location has no verified backup yet")
+        own, failures = self._exports.describe_present(), []
+        await self._ask_store(where, RecordMove(own, None))
+        for old in left:
+            try:
+                if there := await asyncio.to_thread(self._other_location, old, where):
+                    await self._ask_store(there, RecordMove(own, stored_form(where)))
+            except (BackupError, InvalidSettings) as error:
+                failures.append(str(error))
+        return Unmarked(failures)
+
+    def _other_location(self, stored: str, present: str) -> str:
+        """Return how to open `stored`, unless it is another name of the location `present`. It blocks."""
+        where = resolve(stored, self._own.backup_to)
+        return where if normal_forms(where).isdisjoint(normal_forms(present)) else ""
+
+    async def _ask_store(self, where: str, request: Request[_Result]) -> _Result:
+        from raftkv.continuous.worker import Worker
+
+        in_child = self._backups.dedicated and "://" in where
+        has_ended = False
+        worker = Worker(
+            where, self._own.backup_key, STORE_TIMEOUT_S, lambda: has_ended or self._runtime.halted, in_child=in_child
+        )
+        with closing(worker):
+            try:
+                return await asyncio.to_thread(worker.call, request)
+            finally:
+                has_ended = True
+
+
+def _protected(settings: ClusterSettings) -> tuple[object, ...]:
+    """Return the values that decide who can read the backups."""
+    return settings.backup_to, settings.key_fingerprint, settings.moving_from

@@ -1,0 +1,1 @@
+"""The settings that a cluster stores, and the agreement of its voters on the backup."""
