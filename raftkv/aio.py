@@ -9,6 +9,7 @@ from raftkv.coordination.lock import AsyncLock as Lock
 from raftkv.coordination.lock import AsyncSemaphore as Semaphore
 from raftkv.coordination.registry import AsyncRegistry as Registry
 from raftkv.objects.aio import Batch, ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet
+from raftkv.objects.dict_index import AsyncIndex as Index
 from raftkv.tasks import AsyncTasks as Tasks
 from raftkv.tasks import Job
 
@@ -16,6 +17,7 @@ __all__ = [
     "Barrier",
     "Batch",
     "Election",
+    "Index",
     "Job",
     "Lease",
     "Lock",

@@ -49,6 +49,15 @@ def epoch_of(client: Client[Any] | AsyncClient[Any]) -> int:
     return client._pool.core.founding.epoch
 
 
+def history_of(client: Client[Any] | AsyncClient[Any], key: bytes) -> tuple[object, int]:
+    """Return what identifies the history of the group that has `key`, and the number of connections to that so far.
+
+    The first changes when that group is restored or founded again, and when a split moves `key`.
+    """
+    core = client._pool_for([key]).core
+    return (core, core.founding.id, core.founding.epoch), core.handshakes
+
+
 def check_not_replaced(client: Client[Any] | AsyncClient[Any]) -> None:
     """Raise `Unavailable` if the addresses of `client` lead only to another cluster, which is no outage to wait out."""
     if (reason := client._pool.core.replaced) is not None:

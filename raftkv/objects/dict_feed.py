@@ -16,8 +16,8 @@ from raftkv.client.replies import as_integer, as_is
 from raftkv.coordination.backend import Backend, waiting
 from raftkv.errors import ChangesMissed, HistoryCompacted, ReplyError, Unavailable, Uncertain
 
-_RENEW_SECONDS: Final = 600.0
-"""How often a watch asks for its feed again. The cluster keeps a feed for an hour."""
+RENEW_SECONDS: Final = 600.0
+"""How often a watch or an index asks for its feed again. The cluster keeps a feed for an hour."""
 _PAGE_ITEMS: Final = 1_000
 _PAGES_BETWEEN_FOLDS: Final = 4
 """A long scan also follows the feed, which would otherwise drop the changes since its beginning."""
@@ -42,7 +42,7 @@ class FeedCursor:
 
     async def renew_if_due(self, backend: Backend) -> None:
         """Keep the feed from ending."""
-        if monotonic() - self._renewed_s > _RENEW_SECONDS:
+        if monotonic() - self._renewed_s > RENEW_SECONDS:
             await self._track(backend)
 
     async def _track(self, backend: Backend, limit_s: float = math.inf) -> int:
