@@ -109,9 +109,9 @@ class Draft:
     def _read_with_revisions(self, commands: Sequence[Words], watch: Sequence[bytes]) -> list[Any]:
         self.wide |= len(self._watches) + len(watch) > NARROW_KEYS
         first = not self._start
-        fixed = (
-            [] if not first else [JOURNAL, EPOCH] if self._read_only else [JOURNAL, EPOCH, VERSION, GATE, _ROOT_MARKER]
-        )
+        fixed = [JOURNAL, EPOCH] if first else []
+        if first and not self._read_only:
+            fixed += VERSION, GATE, _ROOT_MARKER
         keys = [*fixed, *([] if self.wide or self._read_only else watch)]
         before: list[Words] = [(b"RAFTKV.REVISIONS", *keys)] if keys else []
         *replies, (epoch, self.index) = self._store.read([*before, *commands, (b"RAFTKV.REVISIONS", EPOCH, VERSION)])
