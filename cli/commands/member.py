@@ -11,13 +11,14 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.completion import Steps
+from raftkv.admin.completion import Steps, await_replacement
 from raftkv.admin.member_plan import Plan, make_plan
 from raftkv.admin.sharding.choice import group_leader_status, group_status
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import InvalidSettings, Uncertain
 from raftkv.server.settings import Address, check_name
 from raftkv_cli.config.server_option import server_option
+from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.shards.option import one_group_option
 
@@ -99,8 +100,16 @@ def remove(names: tuple[str, ...], admin: Admin, group: str | None, yes: bool) -
 @member.command()
 @click.argument("name")
 @click.argument("by", required=False)
+@click.option(
+    "--timeout",
+    type=Seconds(0, 86_400),
+    default=30,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for the empty node to start.",
+)
 @changes
-def replace(name: str, by: str | None, admin: Admin, group: str | None, yes: bool) -> None:
+def replace(name: str, by: str | None, timeout: float, admin: Admin, group: str | None, yes: bool) -> None:
     """Replace the node NAME, whose data is lost.
 
     Without BY, the replacement is the node that has restarted as NAME with an empty data directory. Until you run this
@@ -109,7 +118,10 @@ def replace(name: str, by: str | None, admin: Admin, group: str | None, yes: boo
 
     The command returns once the replacement votes, so it waits for as long as that node is catching up.
     """
-    _change(admin, group, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
+    before = group_leader_status(admin, group)
+    if by is None:
+        before = await_replacement(admin.at_members(before).leader_status, before, name, timeout, admin.reporter)
+    _confirm_and_change(admin, before, [("replace", name)] if by is None else [("promote", by), ("remove", name)], yes)
 
 
 @member.command()
@@ -215,7 +227,10 @@ def _print(planned: Plan) -> None:
 
 
 def _change(admin: Admin, group: str | None, steps: Steps, yes: bool) -> None:
-    before = group_leader_status(admin, group)
+    _confirm_and_change(admin, group_leader_status(admin, group), steps, yes)
+
+
+def _confirm_and_change(admin: Admin, before: ClusterStatus, steps: Steps, yes: bool) -> None:
     planned = _plan(admin, before, steps)
     if not yes and sys.stdin.isatty():
         _print(planned)

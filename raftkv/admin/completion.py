@@ -89,6 +89,28 @@ def await_votes(
     return status
 
 
+def await_replacement(
+    leader_status: ReadStatus, status: ClusterStatus, name: str, timeout_s: float, reporter: Reporter
+) -> ClusterStatus:
+    """Return the leader's status once a node answers it as `name`, which may still be starting, or after `timeout_s`."""
+    began_s, has_reported = time.monotonic(), False
+    while any(node.name == name and _may_be_starting(node) for node in status.nodes):
+        if (waited_s := time.monotonic() - began_s) >= timeout_s:
+            break
+        if waited_s >= MARGIN_S and not has_reported:
+            has_reported = True
+            reporter.notice(f"waiting up to {timeout_s:g} s for {name} to start with an empty data directory")
+        time.sleep(_CHANGE_POLL_S)
+        with suppress(Unavailable, Unreachable, ReplyError):  # a new leader may be elected soon
+            status = leader_status()
+    return status
+
+
+def _may_be_starting(node: NodeStatus) -> bool:
+    """An empty node can be admitted only once it has answered the leader, as it has if it has got an entry."""
+    return node.role == "unreachable" or (node.role == "not_admitted" and not node.last)
+
+
 def _is_catching_up(node: NodeStatus) -> bool:
     return node.membership == "learner" and node.role not in ("unreachable", "not_admitted") and not node.disk_full
 

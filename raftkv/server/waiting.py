@@ -24,8 +24,8 @@ CUT_OFF_MS: Final = 5_000
 _CUT_OFF_ELECTION_TIMEOUTS: Final = 5
 
 _RECOVER: Final = (
-    "Start every member that still has its data. If that elects no leader, stop all nodes, compare them with "
-    "`raftkv recover --show`, and run `raftkv recover` on the one with the newest entry"
+    "Start every member that still has its data. If that elects no leader, `raftkv recover` begins again from the "
+    "newest data"
 )
 _SAVE: Final = (
     "Start every member that still has its data. If there is none, the data is only in memory, where `raftkv recover` "

@@ -64,4 +64,5 @@ def _run(fleet, verb, name):
         code, text = fleet.shell.run("syncobj_admin", "-conn", others[0].peer, f"-{verb}", peer)
         return {"SUCCESS": 0, "FAIL": 1}.get(text.partition(" ")[0], UNKNOWN) if code == 0 else code, text
     member = f"{name}={peer}" if verb == "add" else name
-    return fleet.shell.run("raftkv", "member", verb, member, "--server", ",".join(host.client for host in servers))
+    words = member, *(("--timeout", "1") if verb == "replace" else ())
+    return fleet.shell.run("raftkv", "member", verb, *words, "--server", ",".join(host.client for host in servers))

@@ -30,7 +30,7 @@ from tests.mutants.mutant import Finding, Simulations
 from tests.mutants.registry import plant
 from tests.mutants.selection import ROOT
 
-_VARIABLE = "SERVER_SIM_MUTANT"
+MUTANT_VARIABLE = "SERVER_SIM_MUTANT"
 _MAX_SEEDS = 30
 _SECOND_CLUSTER = "founds a second cluster"
 
@@ -49,7 +49,7 @@ class SimulatedServers(Simulations):
 
     def find(self, max_examples):
         until = f": ({'|'.join(self.rules)}): .*({self.pattern})"
-        return self._search(min(max_examples, _MAX_SEEDS), until, "--mutant", os.environ[_VARIABLE])
+        return self._search(min(max_examples, _MAX_SEEDS), until, "--mutant", os.environ[MUTANT_VARIABLE])
 
     def find_in_product(self):
         return self._search(1, ".")
@@ -72,7 +72,7 @@ def plant_in_servers(rule, scenario, *, finds=rules.SPARES_MAJORITY, pattern="")
     def register(mutate):
         @functools.wraps(mutate)
         def everywhere(patch):
-            patch.setenv(_VARIABLE, f"{__name__}:{mutate.__name__}")
+            patch.setenv(MUTANT_VARIABLE, f"{__name__}:{mutate.__name__}")
             mutate(patch)
 
         return plant(rule, by=SimulatedServers((finds,), scenario=scenario, pattern=pattern))(everywhere)

@@ -35,10 +35,15 @@ def test_a_holder_of_the_secret_is_served(run):
     run(ask())
 
 
-@pytest.mark.parametrize(("secret", "given"), [(SECRET, b"another secret"), (SECRET, b""), (b"", b""), (b"", PASSWORD)])
+@pytest.mark.parametrize(("secret", "given"), [(SECRET, b"another secret"), (SECRET, b""), (b"", b"")])
 def test_nothing_but_the_secret_suffices(run, secret, given):
     with pytest.raises(InvalidRequest):
         run(ask(secret=secret, given=given))
+
+
+def test_a_password_is_no_secret():
+    with pytest.raises(InvalidRequest):
+        asyncio.run(ask(secret=b"", given=PASSWORD))
 
 
 def test_a_node_without_a_secret_serves_a_request_that_needs_none(run):

@@ -47,6 +47,14 @@ def test_a_repair_waits_for_a_node_that_several_founders_refuse():
     assert "voters=['n1', 'n2', 'n3', 'n4']" in done.stdout
 
 
+@pytest.mark.long
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("first", range(1, 300, 5))
+def test_a_disaster_takes_one_command_however_often_that_is_interrupted(first):
+    done = simulate("--script", "disaster", "--first", first, "--seeds", 5)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_seeds_draw_every_step():
     drawn = {step.split()[0] for seed in range(300) for step in draw_script(seed).split(";")}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")}

@@ -1,0 +1,238 @@
+"""One disaster. A word of the script that is missing or "any" is drawn, and the seed is also the fault's step.
+
+| loss | what happens |
+|---|---|
+| none | nothing, so the command must refuse |
+| leaderless | a majority has its data, but its nodes cannot reach each other; the command must refuse |
+| undeclared | a majority is cut off and serves, and the command gets no --lost; it must refuse |
+| majority | a majority is wiped. The survivors lag by different amounts, and one of the wiped nodes may stay off |
+| all | every node is wiped |
+| cut-off | a majority is cut off and serves, and is declared lost. It returns after the command |
+
+| fault | what happens at the chosen step |
+|---|---|
+| none | nothing |
+| command-crash | the command is killed |
+| cancel | the command is killed, and the operator cancels the recovery if that is still possible |
+| node-crash | the node that takes the step, or else any, is killed and restarted |
+| second-operator | the command pauses, and another begins, which may not reach one of the nodes |
+| return | the command pauses, and a majority that was cut off returns |
+"""
+
+from random import Random
+
+from tests.server_sim import log
+from tests.server_sim.disasters import history as rules
+from tests.server_sim.disasters.interruptions import Steps
+from tests.server_sim.disasters.site import Site
+from tests.server_sim.world.network import NETWORK
+from tests.server_sim.world.scheduler import SCHEDULER
+
+REFUSED = ("none", "leaderless", "undeclared")
+LOSSES = (*REFUSED, *("majority",) * 8, "all", "all", *("cut-off",) * 4)
+FAULTS = {"none": 1, "command-crash": 23, "cancel": 13, "node-crash": 149, "second-operator": 17, "return": 7}
+"""About how many steps each fault can strike at."""
+REPEATS = 3
+STOP_S = 12
+
+
+def run(seed, root, loss="any", fault="any"):
+    """Raises `Violation`."""
+    rng = Random(f"disaster {seed}")
+    loss = rng.choice(LOSSES) if loss == "any" else loss
+    if fault == "any":
+        fault = rng.choice([one for one in (*FAULTS, "node-crash") if one != "return" or loss == "cut-off"])
+    log.note("operator", f"== disaster {loss} {fault}")
+    voters, standbys = rng.choice((3, 3, 3, 5)), int(rng.random() < 0.25)
+    site = Site(root, rng, voters, standbys, has_backup=loss == "all" or rng.random() < 0.5)
+    Episode(site, loss, fault, 1 + seed % FAULTS[fault]).run()
+
+
+class Episode:
+    def __init__(self, site, loss, fault, step):
+        self._site, self._history, self._rng = site, site.history, site.rng
+        self._loss, self._fault, self._step = loss, fault, step
+        self._words = ["backup", "restore", site.location, "--yes"] if loss == "all" else ["recover", "--yes"]
+        self._witnesses = list(site.hosts)
+        """The hosts that every operator reaches, so that nothing which they have may be lost."""
+        self._cut_off, self._commands, self._has_struck = [], [], False
+
+    def run(self):
+        self._found()
+        self._lose()
+        if self._loss in REFUSED:
+            self._expect_refusal()
+        else:
+            self._recover()
+        self._check_result()
+
+    def _require(self, is_kept, rule, text):
+        if not is_kept:
+            self._history.violate(rule, text)
+            self._site.pause(0)
+
+    # Before the command.
+
+    def _found(self):
+        site = self._site
+        site.start(*site.hosts)
+        assert site.finish(site.command("bootstrap")) == 0
+        assert site.wait(self._is_whole)
+        self._write()
+
+    def _is_whole(self):
+        site, leader = self._site, self._site.leader()
+        configuration = leader and leader.node.configuration
+        return (
+            leader
+            and (set(configuration.voters), configuration.outgoing) == ({host.name for host in site.voters}, ())
+            and set(configuration.standbys) == {host.name for host in site.standbys}
+            and all(host.node and host.node.leader == leader.name for host in site.hosts)
+            and all(
+                member.incarnation == site.hosts[int(member.id[1:]) - 1].node.incarnation
+                for member in configuration.members
+            )
+        )
+
+    def _write(self, *, is_backed_up=True):
+        site = self._site
+        assert site.wait(lambda: (leader := site.leader()) and site.write(leader))
+        if site.location and is_backed_up:
+            keys = set(self._history.acknowledged)
+            assert site.wait(lambda: (leader := site.leader()) and site.call(leader, "RAFTKV.WAITBACKUP", "3000"))
+            self._history.backed_up = keys
+
+    def _lose(self):
+        site, rng = self._site, self._rng
+        voters = rng.sample(site.voters, len(site.voters))
+        survivors, majority = voters[: len(voters) // 2], voters[len(voters) // 2 :]
+        if self._loss == "leaderless":
+            for host in site.hosts:
+                site.separate([host.machine], [other.machine for other in site.hosts if other is not host])
+        elif self._loss == "all":
+            site.wipe(*site.hosts)
+        elif self._loss == "majority":
+            for host in rng.sample([*survivors, *site.standbys], len(survivors) + len(site.standbys)):
+                if rng.random() < 0.7:
+                    site.kill(host)
+                    self._write(is_backed_up=rng.random() < 0.4)
+            site.wipe(*majority)
+        elif self._loss != "none":
+            self._cut_off, self._witnesses = majority, [*survivors, *site.standbys]
+            site.separate(
+                [host.machine for host in majority], [site.own_machine, *(one.machine for one in self._witnesses)]
+            )
+            for host in majority if site.location else ():  # it stops uploading, or the location would have a real fork
+                site.restart_without_backup(host)
+            if self._loss == "cut-off":
+                self._words += ["--lost", ",".join(host.name for host in majority)]
+        stays_off = majority[:1] if self._loss == "majority" and self._fault == "none" and rng.random() < 0.4 else []
+        site.start(*(host for host in site.hosts if host not in stays_off))
+        site.pause(rng.choice((0, 0.2, 3)))
+
+    # The command.
+
+    def _expect_refusal(self):
+        site = self._site
+        code = site.finish(site.command(*self._words))
+        is_held = any(host.process.server._recoveries.is_held for host in site.hosts if host.process)
+        is_spared = code == 1 and len(self._history.epochs) == 1 and not is_held
+        self._require(
+            is_spared, rules.SPARES_CLUSTER, f"the command exits with {code}, although a majority has its data"
+        )
+
+    def _recover(self):
+        site = self._site
+        kinds = ("requests", "syncs") if self._fault == "node-crash" else ("requests",)
+        steps = Steps(self._step, kinds, self._strike)
+        self._commands.append(site.command(*self._words))
+        codes = [site.finish(command) for command in self._commands]
+        log.note("operator", f"the fault was due at step {self._step} of {steps.count}")
+        self._require(
+            self._has_struck or codes == [0], rules.COMPLETES, f"without a fault, the command exits with {codes}"
+        )
+        self._has_struck, self._fault, fault = True, "none", self._fault
+        site.pause(self._rng.choice((0, 1, 4)))
+        if fault in ("cancel", "return"):
+            site.finish(site.command("recover", "--cancel"))
+        for _ in range(REPEATS):
+            if 0 in codes or site.wait(self._is_whole, 3):
+                break
+            self._rejoin_stopped()
+            site.start(*site.hosts)
+            codes.append(site.finish(site.command(*self._words)))
+
+    def _strike(self, process):
+        """Return for how long a command pauses."""
+        site, rng, fault = self._site, self._rng, self._fault
+        self._has_struck |= fault != "none"
+        if fault in ("command-crash", "cancel"):
+            log.note("operator", "kills the command")
+            SCHEDULER.later(0, process.kill)
+            return 1
+        if fault == "node-crash":
+            host = getattr(process, "host", None) or rng.choice(self._witnesses)
+            SCHEDULER.later(0, site.kill, host)
+            SCHEDULER.later(rng.choice((0.01, 0.5, 3, 10)), site.start, host)
+        elif fault == "second-operator":
+            self._start_second_operator()
+            return rng.choice((0, 0.01, 0.1, 1, 8, 12))
+        elif fault == "return":
+            self._heal()
+            return rng.choice((0, 1, 8))
+        return None
+
+    def _start_second_operator(self):
+        site, machine = self._site, NETWORK.add_machine("192.0.2.251")
+        site.separate([machine], [host.machine for host in self._cut_off])
+        if not self._cut_off and self._rng.random() < 0.6:
+            hidden = self._rng.choice(site.voters)
+            site.separate([machine], [hidden.machine])
+            self._witnesses.remove(hidden)
+        self._commands.append(site.command(*self._words, name="second", machine=machine))
+
+    def _heal(self):
+        log.note("operator", "heals the network")
+        NETWORK.heal({})
+
+    # Afterwards.
+
+    def _check_result(self):
+        site, history = self._site, self._history
+        self._heal()
+        if len(history.epochs) > 1:
+            self._await_former_majority()
+        for host in site.hosts:
+            history.check_directory(host)
+        for _ in range(REPEATS):
+            if not site.wait(self._is_whole, 8):
+                self._rejoin_stopped()
+                site.start(*site.hosts)
+        self._require(site.wait(self._is_whole), rules.COMPLETES, "the cluster is not whole again")
+        backed_up = history.backed_up
+        self._write(is_backed_up=len(history.epochs) > 1 or not self._cut_off)  # that fails in a fork
+        history.backed_up = backed_up
+        keys = site.wait(lambda: (leader := site.leader()) and site.call(leader, "SMEMBERS", "keys"))
+        history.check_keys({key.decode() for key in keys}, self._witnesses)
+        site.pause(0)
+
+    def _await_former_majority(self):
+        """Its nodes can no longer resolve the others' names, so they stop only if the new epoch dials them."""
+        site = self._site
+        NETWORK.hidden |= {(host.machine, one.host_name) for host in self._cut_off for one in self._witnesses}
+
+        def is_former(host):
+            return host.node and host.node.cluster_id == self._history.epochs[0] and host.node.end_index
+
+        has_stopped = site.wait(lambda: not any(map(is_former, self._cut_off)), STOP_S)
+        self._require(has_stopped, rules.STOPS_MAJORITY, "the former majority still runs")
+        NETWORK.hidden.clear()
+
+    def _rejoin_stopped(self):
+        """Only a node that some command could not reach may have been left behind. It starts empty."""
+        for host in self._site.hosts:
+            if host.last_error:
+                self._require(
+                    host not in self._witnesses, rules.COMPLETES, f"{host.name} has stopped: {host.last_error}"
+                )
+                self._site.wipe(host)
