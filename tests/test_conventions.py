@@ -486,6 +486,29 @@ def test_tests_do_not_sleep() -> None:
     )
 
 
+def test_the_library_is_out_of_reach_of_mocked_pauses_and_frozen_dates() -> None:
+    """`raftkv/polling.py` and `raftkv/dates.py` give the reasons. No application's test runs the exempt parts."""
+    exempt = ("raftkv/admin/", "raftkv/sim/", "raftkv/lua/child.py", "raftkv/dates.py")
+    instead = {
+        "time.sleep": "polling.sleep",
+        "asyncio.sleep": "asyncio.tasks.sleep",
+        "datetime.date": "raftkv.dates",
+        "datetime.datetime": "raftkv.dates",
+    }
+    check(
+        [
+            source.at(node, f"uses {name}; use {instead[name]}")
+            for source in sources("raftkv")
+            if not source.path.startswith(exempt)
+            for node, name in [
+                *((node, dotted(node.func)) for node in source.nodes if isinstance(node, ast.Call)),
+                *((node, f"{module}.{name}") for node, module, name in imports(source)),
+            ]
+            if name in instead
+        ]
+    )
+
+
 def test_test_modules_are_not_imported() -> None:
     """Shared fixtures live in plain modules or conftest.py. Only mutants import test modules, as their detectors."""
     check(

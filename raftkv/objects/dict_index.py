@@ -216,7 +216,7 @@ class IndexOperations(Generic[Value]):
 
     async def _yield_to_other_tasks(self) -> None:
         if isinstance(self, AsyncOperations):
-            await asyncio.sleep(0)
+            await asyncio.tasks.sleep(0)
 
     def _apply(self, state: _State, items: Iterable[tuple[bytes, bytes | None]]) -> None:
         json, labels, skipped = self._json, [], []

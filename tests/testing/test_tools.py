@@ -22,6 +22,21 @@ pytestmark = pytest.mark.long
 
 UTC = datetime.UTC
 
+FIRST_USED_IN_A_FREEZE = """
+import datetime, sys, freezegun
+with freezegun.freeze_time("2030-01-01", ignore=["raftkv"], real_asyncio=True):
+    import raftkv.testing, raftkv.fs, raftkv.tls.authority
+    with raftkv.testing.Cluster(1) as cluster:
+        raftkv.Machine, raftkv.ReplicatedDict
+        tasks = raftkv.Tasks(cluster.client)
+        tasks.task(name="nothing")(lambda: None).enqueue()
+        cluster.run_tasks(tasks)
+fakes = freezegun.api.FakeDate, freezegun.api.FakeDatetime
+for name, module in [*sys.modules.items()]:
+    if name.startswith("raftkv") and any(value is fake for value in vars(module).values() for fake in fakes):
+        print(name)
+"""
+
 
 def frozen():
     return freeze_time("2030-01-01 12:00", ignore=["raftkv"], real_asyncio=True)
@@ -74,6 +89,12 @@ def test_a_timestamp_of_pandas_is_an_argument_unless_it_would_lose_nanoseconds(c
             echo.enqueue(lossy)
     cluster.run_tasks(tasks)
     assert handle.result() == datetime.datetime(2030, 1, 1, 12, 0, 0, 1)
+
+
+def test_a_freeze_leaves_nothing_in_the_modules_that_were_imported_during_it():
+    command = [sys.executable, "-c", FIRST_USED_IN_A_FREEZE]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
+    assert (ended.returncode, ended.stdout) == (0, ""), ended.stderr
 
 
 def test_a_frozen_monotonic_clock_is_refused(cluster):
