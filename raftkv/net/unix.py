@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import socket
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -30,6 +29,8 @@ def unix_address(path: Path) -> Iterator[str]:
             cleanup.callback(os.close, folder)
             link = f"/proc/self/fd/{folder}"
         else:
+            import tempfile  # it would slow the start of every client
+
             private = tempfile.mkdtemp(prefix="raftkv-", dir="/tmp")  # $TMPDIR may itself be too long
             cleanup.callback(os.rmdir, private)
             link = f"{private}/folder"
