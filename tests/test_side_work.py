@@ -66,3 +66,10 @@ def test_a_filter_that_raises_is_reported_as_the_standard_library_reports_its_er
     monkeypatch.setattr(logging.getLogger("raftkv"), "filters", [mock.Mock(**{"filter.side_effect": LookupError})])
     event_logger().error("node_cannot_run")
     assert "Message: 'node_cannot_run'" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_a_shared_node_reports_any_error_that_ends_its_start(tmp_path, monkeypatch):
+    monkeypatch.setattr("raftkv.server.server.Server.serve", mock.AsyncMock(side_effect=KeyError("broken")))
+    with pytest.raises(KeyError, match="broken"):
+        raftkv.Node(tmp_path, client=None, shared=True).start()
