@@ -9,6 +9,8 @@ from raftkv.backup.location import LocalDirectory
 from raftkv.backup.moved import MOVED_FILE
 from raftkv.errors import BackupError
 from raftkv.node import backup_agreement
+from raftkv_bench.systems.s3_server import BUCKET
+from tests.backup.s3_server import serving_s3
 from tests.cluster_settings.nodes import KEY, OTHER_KEY, Nodes, command, holds
 from tests.waiting import wait_until
 
@@ -214,3 +216,30 @@ def offer_lead(nodes, name):
         nodes.running[nodes.leader()].client.execute("RAFTKV.TRANSFER", name)
     except raftkv.RaftkvError:
         return
+
+
+@pytest.mark.exhaustive
+def test_the_backup_moves_to_s3(nodes, monkeypatch):
+    with serving_s3(monkeypatch):
+        nodes.save("first")
+        nodes.config("set", "backup_to", url := f"s3://{BUCKET}/raftkv")
+        nodes.save("second")
+        assert holds(url, "first")
+        assert holds(url, "second")
+        nodes.config("set", "backup_to", f"{url}-2")
+        assert "has moved" in command("backup", "verify", url, exit_code=1)
+        nodes.stop("n1")
+
+
+@pytest.mark.exhaustive
+def test_the_backup_moves_on_an_sftp_server_with_the_nodes_own_login(tmp_path, monkeypatch):
+    from tests.backup.sftp_server import serving_sftp  # paramiko is slow to import
+
+    with serving_sftp(tmp_path, monkeypatch) as server:
+        with Nodes(tmp_path, backup_to=server.url("/old"), backup_log_ms=50) as nodes:
+            nodes.save("first")
+            nodes.config("set", "backup_to", server.url("/new"))
+            nodes.save("second")
+            assert "@" not in nodes.config("get", "backup_to")
+        assert holds(server.url("/new"), "second")
+        assert "has moved" in command("backup", "verify", server.url("/old"), exit_code=1)

@@ -33,6 +33,11 @@ class OpenNode:
         return self._node.replica.machine.founding
 
     @property
+    def stored_numbers(self):
+        """The numbers that `raftkv config set` has stored in its state. No release before 2.0 has any."""
+        return self._node.replica.machine.settings.numbers
+
+    @property
     def is_running(self):
         """Whether it has finished starting, and has not begun to stop."""
         return self._server._readiness is not None and not self._server._stop.is_set()

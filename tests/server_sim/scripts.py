@@ -65,7 +65,16 @@ class _Simulated(Script):
         sequels = self._sequels()
         if sequel := self._rng.choices([*sequels, None], [*sequels.values(), 1 - sum(sequels.values())])[0]:
             steps += [*sequel(), "settle", "repair"]
+        if self._rng.random() < 0.15:
+            steps += [*self._change_settings(), "settle", "repair"]
         return "; ".join(steps)
+
+    def _change_settings(self):
+        """The nodes follow changes of the stored settings, also those that they miss while they are down."""
+        values = f"history_ms {self._rng.choice((0, 60_000))}", f"quota_bytes {1 << 31}", "history_ms 7200000"
+        for value in self._rng.sample(values, len(values)):
+            stop, *rest = self._restart()
+            yield from [*self._maybe(0.5, f"configure {value}"), stop, f"configure {value}", *rest, "settle"]
 
     def _sequels(self):
         """Return the probability of each sequel."""

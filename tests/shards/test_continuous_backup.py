@@ -41,3 +41,21 @@ def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
     servers = ",".join(restore(cluster, backups, "--log", log) for log in re.findall(r"--log (\S+)", advice))
     run(servers, "shard", "resume", "--yes")
     assert exported(servers) == before
+
+
+def test_a_new_group_inherits_the_settings_and_all_groups_move_their_backup(make_sharded, tmp_path):
+    backups, secret = tmp_path / "backups", tmp_path / "secret"
+    secret.touch(0o600)
+    secret.write_text("the secret of a sharded cluster")
+    cluster = make_sharded(extra=("--backup-to", str(backups), "--secret-file", str(secret)))
+    access = "--cluster", f"n1={cluster.nodes.specs[0].peer}", "--secret-file", secret
+    run(None, "config", "set", "backup_log_ms", "50", *access)
+    child = cluster.split()
+    run(None, "config", "set", "backup_to", backups / "new", *access)
+    for key in "abcd":
+        run(cluster.url, "set", key, key)
+    run(cluster.url, "backup", "wait")
+    assert exported_backup(backups / "new") == {key: key for key in "abcd"}
+    rows = document(None, "config", "get", "backup_log_ms", *access)
+    assert {row["group"]: row["value"] for row in rows} == {"home": 50, child: 50}
+    assert "has moved" in run(None, "backup", "verify", backups, code=1)

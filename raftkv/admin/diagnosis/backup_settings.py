@@ -1,14 +1,17 @@
 """Finds the voters whose backups go elsewhere, or are encrypted differently, than those of the others.
 
-Such a voter makes no backups (`node.backup_agreement`), which otherwise shows only once it leads. A comparison
+A voter in the minority makes no backups (`node.backup_agreement`), which otherwise shows only once it leads. A comparison
 cannot show which value is the intended one, so it names the voters that differ from the most common one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 
 from raftkv.admin.diagnosis.survey import Survey, backup_voters
+
+_EFFECT: Final = "a leader confirms backups only if a majority of the voters shares its settings"
 
 
 def _alike(hashes: Mapping[str, Collection[str]]) -> list[list[str]]:
@@ -36,14 +39,14 @@ def differences(survey: Survey) -> Iterator[tuple[str, str]]:
     """Yield each difference between the voters of one group, with the next step."""
     change = "in its settings and in the directory of `raftkv init`, and restart those that change"
     for name, usual in _differing(_location_hashes(survey)):
-        problem = f"{name} has another backup_to than {usual}, so it makes no backups while it leads"
+        problem = f"{name} has another backup_to than {usual}; {_EFFECT}"
         yield problem, f"run `raftkv config set backup_to`, or give every voter the same backup_to, {change}"
     keyed = {name: [hashed] for name, hashed in survey.passphrase_hashes.items() if hashed}
     advice = f"give every voter the same backup_key_file, {change}"
     for name in survey.passphrase_hashes if keyed else ():
         if name not in keyed:
-            problem = f"{name} has no backup_key_file, unlike {', '.join(keyed)}, so it makes no backups"
-            yield f"{problem} while it leads", advice
+            problem = f"{name} has no backup_key_file, unlike {', '.join(keyed)}; {_EFFECT}"
+            yield problem, advice
     for name, usual in _differing(keyed):
         problem = f"the backup_key_file of {name} has another passphrase than that of {usual}"
         yield problem, f"{advice}; keep both passphrases, because a restore may need either"
