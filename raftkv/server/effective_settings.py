@@ -53,6 +53,8 @@ def in_effect(own: NodeSettings, stored: ClusterSettings) -> tuple[NodeSettings,
     """Return the settings in force, and why the node cannot back up as `stored` demands, if so. It blocks."""
     if stored == NO_SETTINGS:
         return own, ""
+    if own.reader:  # it never leads
+        stored = ClusterSettings(stored.numbers)
     tuning, problem = tuning_in_effect(own, stored), ""
     try:
         where = resolve(stored.backup_to, own.backup_to) if stored.backup_to else own.backup_to
