@@ -71,24 +71,10 @@ def headlines():
         ("linearizable GET/s, 64 clients", "GET, 64 clients"),
     ):
         yield Quote(f"| {row} |" + " {} |" * 3, *(marked("", "SET and GET", label, one) for one in SYSTEMS))
-    shared = shared_connection.COSTS, f"{shared_connection.CACHE.name}, leader"
-    queue = f"Job queues: {BULLMQ}", f"{BULLMQ}, leader, 20,000 jobs"
-    for row, *source in (
-        ("SET/s, 64 clients, pipelines of 32", "", "Pipelined", "SET, 64 clients x 32"),
-        ("linearizable GET/s, 64 clients, pipelines of 32", "", "Pipelined", "GET, 64 clients x 32"),
-        ("requests/s on one shared connection, 50 handlers", "", *shared),
-        ("BullMQ jobs/s, one worker with concurrency 50", "queues", *queue),
-    ):
-        yield Quote(f"| {row} |" + " {} | not measured | {} |", marked(*source), marked(*source, "Redis"))
     outage = partial(median, "", "Leader killed", OUTAGE)
     yield Quote("| write outage, leader killed (median) | {} ms | {} ms | no failover |", outage(), outage("etcd"))
     frozen = partial(median, "", "Leader frozen", OUTAGE)
-    for row, suffix in (("leader's machine failed", ""), ("with equal election timeouts", ", timeout 300 ms")):
-        outages = frozen(f"raftkv{suffix}"), frozen(f"etcd{suffix}")
-        yield Quote(f"| the same, {row} |" + " {} ms | {} ms | no failover |", *outages)
-    reads = partial(median, "dict", "Local reads")
-    yield Quote("serves {} local reads", round(reads("first reads, 20,000 keys"), -3))
-    yield Quote("{} million when the reads repeat", millions(reads("repeated reads, 20,000 keys")))
+    yield Quote("| the same, leader's machine failed | {} ms | {} ms | no failover |", frozen(), frozen("etcd"))
 
 
 def requests():

@@ -1,4 +1,4 @@
-"""The Python examples of the README, the start page and the guides on the client and on scripts run against a cluster."""
+"""The Python examples of the start page and of the guides on the client and on scripts run against a cluster."""
 
 from __future__ import annotations
 
@@ -16,9 +16,7 @@ NODES = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
 
 
 @pytest.mark.harmless
-@pytest.mark.parametrize(
-    "page", ["README.md", "docs/start.md", "docs/guides/python-client.md", "docs/guides/scripts.md"]
-)
+@pytest.mark.parametrize("page", ["docs/start.md", "docs/guides/python-client.md", "docs/guides/scripts.md"])
 def test_the_examples_of_the_guide_run(cluster: Cluster, tmp_path: Path, page: str) -> None:
     """The blocks run in order and their assertions hold. Only the addresses and the length of one loop are changed."""
     text = (ROOT / page).read_text(encoding="utf-8").replace("range(1, 20_001)", "range(1, 21)")

@@ -25,7 +25,6 @@ def test_a_reader_follows_the_start_page_and_the_readme(tmp_path, extent):
     probe = [*ISOLATED, "ip", "link", "set", "lo", "up"]
     if not shutil.which("unshare") or subprocess.run(probe, env=environment, check=False).returncode:
         pytest.skip("needs unshare, iproute2 and permission to create namespaces")
-    (tmp_path / ".venv").symlink_to(sys.prefix)
     pages = [ROOT / "docs/start.md", ROOT / "README.md"]
     for page in pages:
         text = re.sub(r"(?m)^(pip|make) .*\n", "", page.read_text(encoding="utf-8"))
