@@ -55,6 +55,12 @@ def test_a_disaster_takes_one_command_however_often_that_is_interrupted(first):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.long
+def test_a_sharded_cluster_is_recovered_and_restored_one_group_at_a_time():
+    done = simulate("--script", "disaster sharded")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_seeds_draw_every_step():
     drawn = {step.split()[0] for seed in range(300) for step in draw_script(seed).split(";")}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")}

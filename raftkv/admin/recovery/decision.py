@@ -162,7 +162,10 @@ def choose(survey: Survey, backups: Sequence[Backup], *, insists_on_backup: bool
     known += [(f"the backup in {one.choice.location}", one.holding) for one in backups]
     for name, holding in known[len(survey.holders) :]:
         if (other := next((other for other, data in known if not data.is_related_to(holding)), None)) is not None:
-            raise InvalidRequest(f"{name} and {other} are of different clusters; give --ignore-backup, or {_OFFLINE}")
+            raise InvalidRequest(
+                f"{name} and {other} are of different clusters. To keep the nodes' data, run `raftkv recover "
+                "--ignore-backup`; to keep the backup's, start all nodes empty"
+            )
     backup = max(backups, key=lambda one: one.holding.reach, default=None)
     node = next((one for one in survey.holders if not (one.flaw or insists_on_backup)), None)
     if node is not None and node.holding is not None and (backup is None or node.holding.reach >= backup.holding.reach):

@@ -46,5 +46,7 @@ def describe_data(
         configuration=configuration,
         can_vote=is_listed and quarantined is None and not may_lack_entries,
         flaw="" if quarantined is None else f"has no usable state ({quarantined})",
+        backup_to=machine.settings.backup_to,
+        is_backup_to_stored=bool(machine.settings.backup_to),
         groups=() if machine.shards is None else machine.shards.groups,
     )

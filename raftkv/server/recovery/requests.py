@@ -160,14 +160,13 @@ class RecoveryRequests:
         settings, record = self._settings, self._record
         if self._stop.is_set() or (self._held is not None and self._held.is_leaving):
             raise Unavailable(f"{settings.name} is reopening its data directory, or stopping")
-        stored = "" if self._io is None else self._io.node.settings.followed.backup_to
+        phase = self._describe_phase()
         return replace(
-            self._describe_phase(),
+            phase,
             status=self._status(),
             recovery=None if record is None else record.recovery,
             is_finished=record is not None and record.stage is Stage.FINISHED,
-            backup_to=stored or without_password(settings.backup_to or ""),
-            is_backup_to_stored=bool(stored),
+            backup_to=phase.backup_to or without_password(settings.backup_to or ""),
             is_server=not (settings.embedded or settings.restore_if_empty or settings.data_dir is None),
         )
 

@@ -23,6 +23,7 @@ from random import Random
 
 from tests.server_sim import log
 from tests.server_sim.disasters import history as rules
+from tests.server_sim.disasters import sharded
 from tests.server_sim.disasters.interruptions import Steps
 from tests.server_sim.disasters.site import Site
 from tests.server_sim.world.network import NETWORK
@@ -39,6 +40,9 @@ STOP_S = 12
 def run(seed, root, loss="any", fault="any"):
     """Raises `Violation`."""
     rng = Random(f"disaster {seed}")
+    if loss == "sharded":
+        sharded.run(root, rng)
+        return
     loss = rng.choice(LOSSES) if loss == "any" else loss
     if fault == "any":
         fault = rng.choice([one for one in (*FAULTS, "node-crash") if one != "return" or loss == "cut-off"])
