@@ -12,8 +12,8 @@ from raftkv.storage import users_file
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import LOCK_PATH
+from raftkv_cli.commands.recovery.offline import check_user
 from raftkv_cli.config.value_types import UserPath
-from raftkv_cli.recovery.offline import check_user
 
 
 @click.group()

@@ -9,6 +9,7 @@
     value_types    paths with ``~``, durations and sizes
     login_options  the --user and password options
     server_option  the --server and --timeout options, and the client that they configure
+    peer_options   the options with which an operator reaches the peer ports
     default_server the other nodes of the development cluster, for commands without --server
     single_node    the settings of a bare `raftkv node`
 """

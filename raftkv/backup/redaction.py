@@ -6,7 +6,6 @@ therefore hidden, unless it cannot hold a password.
 
 from __future__ import annotations
 
-import os
 import re
 from typing import Final
 
@@ -58,4 +57,4 @@ def without_password(where: str) -> str:
     """Return the location `where` so that it can be stored, and opened elsewhere unless it needs a password."""
     if "://" in where:
         return with_user_only(where).replace(":PASSWORD@", "@", 1)
-    return where and os.path.abspath(expand_path(where))
+    return where and str(expand_path(where).absolute())

@@ -1,4 +1,4 @@
-"""`raftkv recover` makes the file `restored` lapse. The file must then excuse the node from nothing."""
+"""`raftkv recover` of release 1.0 has left the file `restored`, lapsed. The file must then excuse the node from nothing."""
 
 import shutil
 
@@ -28,8 +28,10 @@ def restore_and_recover(site):
         original.client.set("key", "old")
         run("create", site.root / "backup", "--server", address(original))
     run("restore", site.root / "backup", "--data-dir", directory, "--name", "n1", "--peer", site.peers["n1"])
+    mark = (directory / RESTORED_PATH).read_bytes()
     recovery = CliRunner().invoke(main, ["recover", "--data-dir", str(directory), "--cluster-name", "raftkv"])
     assert recovery.exit_code == 0, recovery.output
+    (directory / RESTORED_PATH).write_bytes(mark)
     site.node().start().close()
     assert (directory / RESTORED_PATH).exists()
 

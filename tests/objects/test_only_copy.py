@@ -13,7 +13,7 @@ import raftkv
 from raftkv.storage.damaged import STATE_PATH, list_set_aside, mark_damaged
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY
-from raftkv_cli.recovery.command import recover
+from raftkv_cli.commands.recovery.command import recover
 from tests.objects.conftest import node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")

@@ -16,7 +16,7 @@ from raftkv.sim.sweeps.fork import PARENT, parent_log
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import create_identity, load_identity
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
-from raftkv_cli.recovery.command import recover
+from raftkv_cli.commands.recovery.command import recover
 from tests.objects.conftest import node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")

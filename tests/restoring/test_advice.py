@@ -111,6 +111,6 @@ def test_recover_and_verify_give_positions_that_can_be_compared(tmp_path, backup
         if not start:
             shutil.copytree(data, earlier)
     assert positions[0][1] < positions[1][1] < positions[2][1]
-    invoke("recover", "--data-dir", earlier, "--cluster-name", "raftkv")
+    invoke("recover", "--data-dir", earlier, "--cluster-name", "raftkv", "--ignore-backup")
     recovered = _position_of_survivor(earlier)
     assert (recovered[1] < positions[-1][1], recovered > positions[-1]) == (True, True)

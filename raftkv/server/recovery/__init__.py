@@ -7,5 +7,7 @@
 - `survivor`: opens a stopped node's data as the source of an epoch.
 - `backups`: reads how far a backup location reaches.
 - `replacement`: exchanges a directory's data for another's, and keeps the old data.
+- `descriptions`: describes a node's data for the operator.
+- `blocking`: runs work that may wait for a backup store.
 - `absent`: makes the former members that did not take part stop.
 """

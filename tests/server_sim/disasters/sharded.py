@@ -23,7 +23,9 @@ def run(root, rng):
     site.wipe(*child[1:])
     site.start(*child)
     _require(site, site.finish(site.command("recover", "--yes")) == 1, "a recovery needs no --group")
-    _require(site, site.finish(site.command("recover", "--yes", "--group", "home")) == 1, "a working group is recovered")
+    _require(
+        site, site.finish(site.command("recover", "--yes", "--group", "home")) == 1, "a working group is recovered"
+    )
     _recover(site, child, "recover", "--group", group)
     _resume(site, "first")
 

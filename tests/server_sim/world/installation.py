@@ -24,7 +24,7 @@ _PRELOADED = (
     "raftkv_cli.commands.bootstrap",
     "raftkv_cli.commands.leader",
     "raftkv_cli.commands.member",
-    "raftkv_cli.recovery.command",
+    "raftkv_cli.commands.recovery.command",
     "raftkv.admin.recovery.operation",
     "raftkv.server.recovery.held",
 )

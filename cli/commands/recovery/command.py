@@ -8,11 +8,11 @@ import click
 
 from raftkv.codec.recovery import BackupChoice
 from raftkv_cli.commands.node import node_options
+from raftkv_cli.commands.recovery.offline import recover_directory
+from raftkv_cli.commands.recovery.online import ONLINE_ONLY, cancel_online, online_options, refuse_options, run_online
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.output import json_option
-from raftkv_cli.recovery.offline import recover_directory
-from raftkv_cli.recovery.online import ONLINE_ONLY, cancel_online, online_options, refuse_options, run_online
 
 
 @click.command()
