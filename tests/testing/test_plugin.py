@@ -145,7 +145,7 @@ def test_pytest_neither_recompiles_the_server_nor_warns_of_an_earlier_import(tmp
 
 @pytest.mark.long
 def test_a_closed_node_keeps_64_mib_unless_pytest_is_configured_as_the_manual_says(tmp_path: Path) -> None:
-    guide = (ROOT / "docs/reference/testing.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/guides/testing.md").read_text(encoding="utf-8")
     [setting] = re.findall(r"`(tmp_path_retention_policy = .*?)`", guide)
     options = f'[tool.pytest.ini_options]\n{setting}\naddopts = "--basetemp=base"\n'
     (tmp_path / "pyproject.toml").write_text(options, encoding="utf-8")

@@ -90,8 +90,8 @@ def test_the_guide_on_web_servers(tmp_path):
 
 def test_the_guide_on_django(tmp_path):
     files = {
-        "mysite/settings.py": block("django", "TASKS =") + 'INSTALLED_APPS = ["shop"]\nTIME_ZONE = "UTC"\n',
-        "mysite/worker.py": block("django", "tasks = application()"),
+        "mysite/settings.py": block("tasks", "TASKS =") + 'INSTALLED_APPS = ["shop"]\nTIME_ZONE = "UTC"\n',
+        "mysite/worker.py": block("tasks", "tasks = application()"),
         "shop/tasks.py": DJANGO_TASK.format(name="export", result="timezone.get_current_timezone_name()"),
         "shop/elsewhere.py": DJANGO_TASK.format(name="late", result="'late'"),
         "conftest.py": block("testing", "override_settings"),
