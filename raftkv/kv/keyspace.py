@@ -309,7 +309,7 @@ class Keyspace(Values):
         """Hook for subclasses, called after `steps` visits have been charged."""
 
     def count(self) -> int:
-        """Return the number of live keys. Visits every value row, but reads only the values that may have expired."""
+        """Return the number of live keys. May visit every value row, but reads only the values that may have expired."""
         space = self.space
         expired = self._expiring(space.expiries, index_start(space.expiries, self.clock_ms))
         return self._rows.count(space.values, space.values_end) - sum(1 for _ in expired)

@@ -37,7 +37,7 @@ class Rows(Protocol):
         call."""
 
     def count(self, start: bytes, end: bytes) -> int:
-        """Count the rows with start <= key < end. Visits every row, but reads no values."""
+        """Count the rows with start <= key < end. May visit every row."""
 
 
 def cached_head(rows: Rows, name: bytes) -> Head | None:

@@ -10,6 +10,7 @@ Modules
     `write_back`        `WriteBackStore`, the cache of rows in front of it
     `churned_ranges`    remembers the live rows among many tombstones, so that scans stay fast
     `string_headers`    remembers the headers of long strings, so that EXISTS need not read them
+    `row_counts`        keeps the number of keys while clients ask for it
     `gaps`              remembers where a view has no rows
     `reclaim`           returns the space of deleted rows to the file system
     `live_size`         distinguishes live data from garbage near the quota

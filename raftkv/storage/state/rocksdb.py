@@ -51,6 +51,7 @@ from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, Kn
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.gaps import Gaps
 from raftkv.storage.state.reclaim import Reclaimer
+from raftkv.storage.state.row_counts import RowCounts
 from raftkv.threads import current
 
 with contextlib.suppress(ModuleNotFoundError):  # opening a store reports it
@@ -163,7 +164,8 @@ class RocksStore:
         self._get: Callable[[bytes], bytes | None] = self._database.get  # raw mode returns only bytes or None
         self._using = threading.Lock()  # rocksdict cannot close a database while another thread flushes it
         self._churned = ChurnedRanges()
-        self._writing = threading.Lock()  # keeps the database, `_churned` and `_writes` consistent for other threads
+        self._counts = RowCounts(self.get)
+        self._writing = threading.Lock()  # keeps the database, `_churned`, `_counts` and `_writes` consistent
         self._writes = 0
         self._range_tombstones = 0
         self._sorted_tombstones = 0
@@ -230,10 +232,13 @@ class RocksStore:
         self._reclaimer.writing(writes, clear)
         with self._writing:
             self._writes += 1  # a write that fails may have taken effect
+            counts = self._counts.writing(writes, clear) if self._counts.tallies else None
             try:
                 self._database.write(batch, self._write_options)
             except Exception as error:
                 raise storage_error("write", self.path, error) from error
+            if counts:
+                self._counts.written(counts)
             if clear or self._churned.collections:
                 self._churned.written(writes, clear)
         if not self._uses_blob_files:
@@ -609,6 +614,9 @@ class RocksView:
         self._path = path
         self._store = store
         self._writes = 0 if store is None else store._writes
+        self._origin = store
+        """Unlike `_store`, this stays after the store has been written."""
+        self._tallies = {} if store is None else store._counts.moment()
         self._misses = 0
         self._gaps = Gaps()
 
@@ -672,10 +680,22 @@ class RocksView:
             most = _PAGE_ROWS
 
     def count(self, start: bytes, end: bytes) -> int:
-        return self._iterator(end).count(start, end)
+        """Like `RocksStore.count`, but have the store keep the count for later views (see `row_counts`)."""
+        self._live(self._rows)
+        known = self._tallies.get((start, end))
+        if known is None and (store := self._origin) is not None:
+            with store._writing:
+                followed = store._counts.follow((start, end))
+                if store._writes == self._writes:  # otherwise the next view finds the tally's base
+                    known = followed
+
+        def visit_all() -> int:
+            return self._iterator(end).count(start, end)
+
+        return visit_all() if known is None else known[0].total(known[1], visit_all)
 
     def close(self) -> None:
-        self._points = self._rows = self._store = None
+        self._points = self._rows = self._store = self._origin = None
         self._gaps = Gaps()
 
     def _live(self, iterator: _Open | None) -> _Open:
