@@ -12,7 +12,7 @@ NOTES = (
     "Each figure is the median of its rounds, ± the largest deviation from it.",
     f"[2.5]: {REFERENCE}'s figure is 2.5 times this one.",
     "*: the load generator was nearly saturated, so the system may be faster than shown.",
-    "†: measured with the built-in Python load generator, which may limit the rate.",
+    "†: measured with the built-in Python load generator, which may limit the rate: not like for like with the others.",
 )
 TARGET_NOTE = (
     "A release must meet its limits; goals are wishes. "

@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from raftkv_bench.html_report import html
 from raftkv_bench.results import Figure, Results, read
@@ -98,3 +99,13 @@ def test_a_stored_run_is_summarized() -> None:
     found = summary(read(Path(__file__).parents[2] / "benchmarks/reference/results.json"))
     [redis] = [paragraph for paragraph in found if paragraph.text.startswith("Against Redis (")]
     assert redis.details[0].startswith("raftkv is slower in “SET and GET”")
+
+
+@pytest.mark.parametrize(
+    ("built_in", "favoured"), [({"etcd"}, "raftkv"), ({"raftkv"}, "etcd"), ({"raftkv", "etcd"}, None)]
+)
+def test_the_summary_says_when_the_load_generators_differ(built_in: set[str], favoured: str | None) -> None:
+    run = pair("/s", [200], [100])
+    run.figures = [replace(figure, builtin_generator=figure.system in built_in) for figure in run.figures]
+    caveats = [detail for detail in summary(run)[-2].details if "not like for like" in detail]
+    assert [caveat.rpartition(" ")[2] for caveat in caveats] == ([f"{favoured}."] if favoured else [])
