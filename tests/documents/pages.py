@@ -1,8 +1,8 @@
-"""The list of generated pages in docs/reference/."""
+"""The list of generated pages, by their paths from docs/reference/."""
 
 from pathlib import Path
 
-from tests.documents import cli_reference, commands_table, metrics_table, python_reference, settings_table
+from tests.documents import cli_reference, command_tags, commands_table, metrics_table, python_reference, settings_table
 
 ROOT = Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / "docs/reference"
@@ -12,6 +12,7 @@ GENERATED = {
     "metrics.md": metrics_table,
     **dict.fromkeys(python_reference.PAGES, python_reference),
     "settings.md": settings_table,
+    "../internals/command-tags.md": command_tags,
 }
 
 

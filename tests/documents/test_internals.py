@@ -5,7 +5,6 @@ import re
 import runpy
 
 from raftkv.codec import peer_messages
-from raftkv.kv.commands import table
 from raftkv.kv.commands.declaration import tagged_classes
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.versions import MACHINE_VERSION
@@ -44,12 +43,6 @@ def test_the_architecture_lists_the_packages_in_the_order_of_their_imports():
     listed = re.findall(r"`(\w+)/?`", "".join(first_cells))
     assert set(listed) == set(depths)
     assert listed == sorted(listed, key=depths.get)
-
-
-def test_the_state_format_lists_every_command_tag():
-    """The table has exactly the tags that can occur in the log."""
-    listed = ", ".join(re.findall(r"(?m)^\| ([\d, ]+) \|", read("format-state.md")))
-    assert sorted(map(int, listed.split(", "))) == sorted(command.__struct_config__.tag for command in table._CLASSES)
 
 
 def test_the_peer_protocol_lists_every_message():

@@ -4,8 +4,7 @@
 
 SlipCover measures it, because coverage.py more than doubles the time of a seed.
 
-A *place* is a use of one of `OPERATIONS` in one of `PACKAGES`. The manual has a
-table of those that seeds need not reach, each with the test that covers it instead.
+A *place* is a use of one of `OPERATIONS` in one of `PACKAGES`. Seeds need not reach those in `EXEMPTIONS`.
 """
 
 import argparse
@@ -20,7 +19,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-MANUAL = ROOT / "docs/internals/simulation.md"
 PACKAGES = ("raft", "replica", "recovery", "node")
 SOURCES = ",".join(f"raftkv/{package}" for package in PACKAGES)
 
@@ -35,6 +33,43 @@ OPERATIONS = re.compile(
     re.VERBOSE,
 )
 """The functions and methods that delete or replace stored data. So does a `discard` that takes no argument."""
+
+EXEMPTIONS = {
+    "raft/log.py: skip_to_snapshot: compact": (
+        "tests/raft/test_log.py::test_a_snapshot_replaces_entries_that_are_not_written_yet"
+    ),
+    "replica/compaction.py: _reclaim_after_sweep: erase_deleted": (
+        "tests/shards/test_directories.py::test_the_state_shrinks_after_the_sweep"
+    ),
+    "replica/origin.py: _before_install: set_aside": (
+        "tests/replica/test_origin.py::test_an_unrelated_snapshot_sets_the_data_aside"
+    ),
+    "replica/snapshot_transfer.py: _created: discard": (
+        "tests/replica/test_snapshot_transfer.py::test_a_checkpoint_that_is_being_made_of_a_wrong_state_is_not_kept_either"
+    ),
+    "recovery/fork.py: record_intent: replace_file": (
+        "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
+    ),
+    "recovery/fork.py: finish_fork: replace_identity": (
+        "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
+    ),
+    "recovery/fork.py: finish_fork: unlink": (
+        "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
+    ),
+    "recovery/fork.py: _forget_log_positions: store_history": (
+        "tests/shards/test_fork.py::test_an_old_copy_is_still_one_after_its_fork"
+    ),
+    "recovery/log_repair.py: skip_to_applied: compact_to": (
+        "tests/recovery/test_log_repair.py::test_entry_that_a_voter_applied_is_compacted_without_a_leader"
+    ),
+    "recovery/log_repair.py: _truncate: truncate_at_corruption": (
+        "tests/recovery/test_log_repair.py::test_entry_that_the_leader_never_had_is_left_to_the_leader"
+    ),
+    "recovery/startup.py: discard_covered_entries: reset_to": (
+        "tests/recovery/test_startup.py::test_a_corrupt_log_that_the_state_supersedes_needs_no_repair"
+    ),
+}
+"""The places that need an operator's command, a split or a rare coincidence, each with the test that covers it."""
 
 
 @dataclass(frozen=True)
@@ -64,11 +99,6 @@ def places_in(parent, file, function=""):
                 yield Place(file, function, text.rpartition(".")[2], node.lineno)
         outermost = node.name if isinstance(node, ast.FunctionDef) and not function else function
         yield from places_in(node, file, outermost)
-
-
-def exemptions():
-    """Return the manual's table: the test for each name of a place."""
-    return dict(re.findall(r"^\| `(\S+\.py: \w+: \w+)` \| `(\S+)` \|$", MANUAL.read_text(), re.MULTILINE))
 
 
 def measure(first, seeds, jobs, directory):
@@ -107,8 +137,7 @@ def judge(reports):
         files = [file for file in lines if file.startswith(f"{package}/")]
         count, total = sum(len(reached[file]) for file in files), sum(len(lines[file]) for file in files)
         sys.stdout.write(f"{package}/: the seeds reach {count} of {total} lines\n")
-    exempt = exemptions()
-    return [place for place in places() if place.line not in reached[place.file] and place.name not in exempt]
+    return [place for place in places() if place.line not in reached[place.file] and place.name not in EXEMPTIONS]
 
 
 def main():
@@ -119,7 +148,7 @@ def main():
     with tempfile.TemporaryDirectory() as directory:
         unreached = judge(measure(options.first, options.seeds, options.jobs, directory))
     for place in unreached:
-        sys.stdout.write(f"no seed reaches {place.name} (line {place.line}), and {MANUAL.name} names no test for it\n")
+        sys.stdout.write(f"no seed reaches {place.name} (line {place.line}), and EXEMPTIONS names no test for it\n")
     return 1 if unreached else 0
 
 

@@ -4,7 +4,7 @@ import ast
 
 import pytest
 
-from tests.sim.data_paths import ROOT, exemptions, judge, places, places_in
+from tests.sim.data_paths import EXEMPTIONS, ROOT, judge, places, places_in
 
 pytestmark = pytest.mark.long
 
@@ -17,10 +17,10 @@ def test_a_deletion_is_found_also_as_a_callback():
 
 
 def test_each_exemption_names_a_place_and_a_test_that_exist():
-    """Otherwise the manual would promise a test that is gone."""
-    assert exemptions()
-    assert set(exemptions()) <= {place.name for place in places()}
-    for test in exemptions().values():
+    """Otherwise a place would rely on a test that is gone."""
+    assert EXEMPTIONS
+    assert set(EXEMPTIONS) <= {place.name for place in places()}
+    for test in EXEMPTIONS.values():
         path, _, name = test.partition("::")
         assert f"def {name}(" in (ROOT / path).read_text()
 
