@@ -95,7 +95,7 @@ def a_hold_trusts_the_survey(patch):
     patch.setattr(requests.RecoveryRequests, "_hold", trusting)
 
 
-@in_disaster(rules.ONE_EPOCH, "majority second-operator")
+@in_disaster(rules.ONE_EPOCH, "all rival")
 def a_hold_replaces_one_that_was_not_seen(patch):
     """Two operators who reach different nodes both take the node that they share."""
     hold = requests.RecoveryRequests._hold
@@ -121,7 +121,7 @@ def nodes_are_held_in_any_order(patch):
     patch.setattr(decision, "hold_order", lambda survey, first: sorted(survey.answers))
 
 
-@in_disaster(rules.KEEPS_WRITES, "majority none")
+@in_disaster(rules.KEEPS_WRITES, "behind none")
 def the_backup_is_not_compared(patch):
     """A survivor is used although the backup has newer writes."""
 
@@ -158,7 +158,7 @@ def recovery_ignores_the_unapplied_log(patch):
     patch.setattr(SurvivorData, "load", lambda self, store, progress: None)
 
 
-@in_disaster(rules.NUMBERS_RISE, "majority none")
+@in_disaster(rules.NUMBERS_RISE, "behind none")
 def numbers_continue_from_the_source(patch):
     """The new epoch issues the numbers again that only the lost nodes knew."""
     patch.setattr(restore, "_first_index", lambda backup, store, now_us: highest_number(store) + 1)

@@ -6,6 +6,7 @@
 | leaderless | a majority has its data, but its nodes cannot reach each other; the command must refuse |
 | undeclared | a majority is cut off and serves, and the command gets no --lost; it must refuse |
 | majority | a majority is wiped. The survivors lag by different amounts, and one of the wiped nodes may stay off |
+| behind | the same, and the backup is ahead of every survivor |
 | all | every node is wiped |
 | cut-off | a majority is cut off and serves, and is declared lost. It returns after the command |
 
@@ -16,6 +17,7 @@
 | cancel | the command is killed, and the operator cancels the recovery if that is still possible |
 | node-crash | the node that takes the step, or else any, is killed and restarted |
 | second-operator | the command pauses, and another begins, which may not reach one of the nodes |
+| rival | another command begins at the same time, and each reaches a node that the other does not |
 | return | the command pauses, and a majority that was cut off returns |
 """
 
@@ -30,9 +32,18 @@ from tests.server_sim.world.network import NETWORK
 from tests.server_sim.world.scheduler import SCHEDULER
 
 REFUSED = ("none", "leaderless", "undeclared")
-LOSSES = (*REFUSED, *("majority",) * 8, "all", "all", *("cut-off",) * 4)
-FAULTS = {"none": 1, "command-crash": 23, "cancel": 13, "node-crash": 149, "second-operator": 17, "return": 7}
+LOSSES = (*REFUSED, *("majority",) * 7, "behind", "all", "all", *("cut-off",) * 4)
+FAULTS = {
+    "none": 1,
+    "command-crash": 23,
+    "cancel": 13,
+    "node-crash": 149,
+    "second-operator": 17,
+    "rival": 1,
+    "return": 7,
+}
 """About how many steps each fault can strike at."""
+ONLY_AFTER = {"return": "cut-off", "rival": "all"}
 REPEATS = 3
 STOP_S = 12
 
@@ -45,10 +56,10 @@ def run(seed, root, loss="any", fault="any"):
         return
     loss = rng.choice(LOSSES) if loss == "any" else loss
     if fault == "any":
-        fault = rng.choice([one for one in (*FAULTS, "node-crash") if one != "return" or loss == "cut-off"])
+        fault = rng.choice([one for one in (*FAULTS, "node-crash") if ONLY_AFTER.get(one, loss) == loss])
     log.note("operator", f"== disaster {loss} {fault}")
     voters, standbys = rng.choice((3, 3, 3, 5)), int(rng.random() < 0.25)
-    site = Site(root, rng, voters, standbys, has_backup=loss == "all" or rng.random() < 0.5)
+    site = Site(root, rng, voters, standbys, has_backup=loss in ("all", "behind") or rng.random() < 0.5)
     Episode(site, loss, fault, 1 + seed % FAULTS[fault]).run()
 
 
@@ -115,6 +126,10 @@ class Episode:
                 site.separate([host.machine], [other.machine for other in site.hosts if other is not host])
         elif self._loss == "all":
             site.wipe(*site.hosts)
+        elif self._loss == "behind":
+            site.kill(*survivors, *site.standbys)
+            self._write()
+            site.wipe(*majority)
         elif self._loss == "majority":
             for host in rng.sample([*survivors, *site.standbys], len(survivors) + len(site.standbys)):
                 if rng.random() < 0.7:
@@ -150,6 +165,8 @@ class Episode:
         kinds = ("requests", "syncs") if self._fault == "node-crash" else ("requests",)
         steps = Steps(self._step, kinds, self._strike)
         self._commands.append(site.command(*self._words))
+        if self._fault == "rival":
+            self._start_rival()
         codes = [site.finish(command) for command in self._commands]
         log.note("operator", f"the fault was due at step {self._step} of {steps.count}")
         self._require(
@@ -192,6 +209,13 @@ class Episode:
         if not self._cut_off and self._rng.random() < 0.6:
             hidden = self._rng.choice(site.voters)
             site.separate([machine], [hidden.machine])
+            self._witnesses.remove(hidden)
+        self._commands.append(site.command(*self._words, name="second", machine=machine))
+
+    def _start_rival(self):
+        site, machine = self._site, NETWORK.add_machine("192.0.2.251")
+        for operator, hidden in zip((machine, site.own_machine), site.voters, strict=False):
+            site.separate([operator], [hidden.machine])
             self._witnesses.remove(hidden)
         self._commands.append(site.command(*self._words, name="second", machine=machine))
 
