@@ -47,7 +47,7 @@ def test_the_architecture_lists_the_packages_in_the_order_of_their_imports():
 
 def test_the_peer_protocol_lists_every_message():
     """The table has each message class with its tag."""
-    listed = {name: int(tag) for tag, name in re.findall(r"\| (\d+) \| `([A-Z]\w+)`", read("format-peer.md"))}
+    listed = {name: int(tag) for tag, name in re.findall(r"[|,] (\d+) `([A-Z]\w+)`", read("format-peer.md"))}
     configs = {
         value.__name__: value.__struct_config__
         for module in (messages, peer_messages)

@@ -5,7 +5,24 @@ draws its ways to stop a node and to put back a copy, and its faults of the netw
 the manual recommends.
 
 Some seeds go on with a sequel, which combines faults that the moves seldom do. It is drawn last, so a change to the sequels
-leaves the steps before them as they are.
+leaves the steps before them as they are. A sequel is a second fault while nodes lack their data, copies of a stopped and
+of a killed node, or, in odd seeds, a cluster that starts over from a restore or `recover` and fails again.
+
+The steps cover:
+
+- members: one to three founders; `raftkv bootstrap` run again; voters and standbys; the membership commands; members that
+  stay down for long or never return; many dead standbys; a return to an earlier name.
+- processes: stops and kills, also during a start; a supervisor that restarts whatever exits.
+- data: wiped directories and unmounted volumes; copies and snapshots that are put back; `raftkv recover`; a restore of the
+  whole cluster.
+- the network: loopback or a LAN; delay; full, one-way and partial partitions; a node that only standbys reach; machines
+  that vanish without closing their connections.
+- addresses: host names that move or stop resolving; addresses that pass to another node; a return to an earlier address.
+- settings: `raftkv config set` while nodes stop and start.
+- clients: reads and writes at every node, from idle to busy.
+- only in odd seeds: embedded and ephemeral nodes; other timeouts and an impatient autopilot; starts without `join` or
+  "existing"; snapshots without `--restored`; `--trust-copy`; backups restored beside the cluster; `recover` on any node,
+  beside the others; an advertised name that only some can resolve.
 """
 
 from random import Random

@@ -72,11 +72,11 @@ def test_every_other_seed_takes_no_step_that_the_manual_advises_against():
         assert not re.search(r"unflagged|ephemeral|; (render|restore|tune|advertise|recover n\d)\b", script)
 
 
-def test_the_manual_explains_every_excuse():
+def test_every_excuse_is_explained_and_the_manual_lists_every_known_fault():
     names = {value for name, value in vars(excuses).items() if name.isupper() and isinstance(value, str)}
     page = (ROOT / "docs" / "internals" / "simulation.md").read_text()
     assert names >= KNOWN_FAULTS.keys()
-    assert not [name for name in names if f"`{name}`" not in page]
+    assert not [name for name in names if f"`{name}`" not in (page if name in KNOWN_FAULTS else excuses.__doc__)]
 
 
 @pytest.mark.long

@@ -1,4 +1,17 @@
-"""The rules of the simulation. Each check reads the location as it is, without faults and without taking time."""
+"""The rules of the simulation. Each check reads the location as it is, without faults and without taking time.
+
+- A write that was reported as backed up can be restored. If its files are deleted from outside, the next audit takes the
+  report back.
+- A restore gives a state that the program had, with all reported writes, or an error.
+- Once the faults end, the lag ends and the next start works. A fork needs an operator, and so does a run that died between
+  a gap and its full backup.
+- The promised backups keep their pieces, and no fencing token is issued twice.
+- After a recovery, the new epoch becomes the newest state. The old log stays whole until `backup prune`, which may be
+  interrupted (`recoveries`).
+- A disk or a copy that lacks writes of the backup uploads nothing, and serves only while the store is away. Its error
+  advises giving it up only if the backup has all of its writes (`old_disks`).
+- When a program closes, a short outage or a slow link costs no write, and each loss is logged.
+"""
 
 from contextlib import suppress
 from unittest.mock import patch

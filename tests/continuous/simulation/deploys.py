@@ -1,7 +1,8 @@
 """A life with `take_over`: up to three instances start, freeze and die at any time, and an operator rolls back.
 
 No acknowledged write may be lost, the location may not fork, and no read may be stale or show a write that is then lost.
-A write that a fenced instance has refused may never appear.
+A write that a fenced instance has refused may never appear, and that instance may not exit before its successor serves.
+A shared node must move without a restore, and one lost request may not delay a write until the timeout.
 """
 
 from contextlib import suppress
