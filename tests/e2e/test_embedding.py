@@ -114,7 +114,7 @@ def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
             server.communicate()
 
 
-@pytest.mark.parametrize("name", ["embedding", "transactions", "state-machines", "changing-classes"])
+@pytest.mark.parametrize("name", ["embedding", "objects", "transactions", "state-machines", "changing-classes"])
 @pytest.mark.long
 def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
     """The Python blocks of the guide run in order and their assertions hold. Only the ports are changed."""
@@ -225,7 +225,7 @@ def test_the_guides_three_programs_survive_a_kill(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_guides_autoscaled_program_leaves_the_cluster_at_sigterm(tmp_path: Path) -> None:
-    guide = (ROOT / "docs/guides/embedding.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/guides/ephemeral-nodes.md").read_text(encoding="utf-8")
     [recipe] = [block for block in re.findall(r"```py\n(.*?)```", guide, re.DOTALL) if "name=hostname" in block]
     lasting, own = Ports.free(2).peer
     program = f"""
