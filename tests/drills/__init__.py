@@ -1,7 +1,9 @@
 """Drills: real programs keep running, unsupervised, while a runbook of the manual is followed. Run `make drills`.
 
 A drill passes if every program still runs, has lost no acknowledged work, and has met no kind of error that a kill of
-the same node would not cause.
+the same node would not cause. A job that its queue has kept for later recovery does not count as lost. After the loss of
+all machines, only work that `raftkv status` had not yet shown as backed up may be missing. The queues log in as a user
+with only data rights.
 
 ::
 

@@ -1,4 +1,8 @@
-"""The Helm chart, with IPv4 pods."""
+"""The Helm chart, with IPv4 pods.
+
+It goes through a kill, a lost volume, an update while a pod is not ready, backups to S3, growing to 5 pods and back,
+restores with cached DNS (with and without pauses of a minute), and a second Raft group.
+"""
 
 import re
 

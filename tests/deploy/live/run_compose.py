@@ -1,4 +1,7 @@
-"""deploy/compose.yaml under Docker Compose, with podman as the engine."""
+"""deploy/compose.yaml under Docker Compose, with podman as the engine.
+
+It goes through an update, backups to S3, a kill, a lost volume and a restore.
+"""
 
 import os
 import resource

@@ -1,4 +1,8 @@
-"""deploy/systemd/raftkv.service on three machines, which systemd-nspawn boots."""
+"""deploy/systemd/raftkv.service on three machines, which systemd-nspawn boots.
+
+It goes through a restart, backups to S3, a kill, a failed reload, the watchdog, a lost disk, a restore, a boot without a
+quorum, and a removed node.
+"""
 
 import os
 from pathlib import Path
