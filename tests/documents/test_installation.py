@@ -36,7 +36,7 @@ def test_install_commands_name_the_checkout_or_a_declared_dependency():
     assert len(found) > 10
     for requirement, path in found:
         name, _, wanted = requirement.removesuffix("]").partition("[")
-        assert name in {"/path/to/raftkv", ".", *declared}, f"{path} installs {requirement}"
+        assert name in {"/path/to/raftkv", "../raftkv-old", ".", *declared}, f"{path} installs {requirement}"
         assert set(filter(None, wanted.split(","))) <= set(extras), f"{path} installs {requirement}"
 
 

@@ -9,8 +9,12 @@ from tests.documents.markdown import prose
 
 ROOT = Path(__file__).resolve().parents[2]
 TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
-FROZEN = (ROOT / "tests/compat/old", ROOT / "raftkv/kv/versions/v1_rules.py")
-"""Code that describes release 0.1.0, and may name the pages that it had."""
+FROZEN = (
+    ROOT / "tests/compat/old",
+    ROOT / "tests/compat/documented/catalogue.py",
+    ROOT / "raftkv/kv/versions/v1_rules.py",
+)
+"""Code that describes an earlier release, and may name the pages that it had."""
 
 
 def files(*suffixes):

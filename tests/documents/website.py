@@ -84,14 +84,16 @@ def with_plain_pipes(text):
 
 
 def navigation():
-    """Return a section for each heading of the index, with the pages that it links to."""
+    """Return the pages that only the index's opening links to, and then a section for each of its headings."""
     index = DOCS / "README.md"
 
     def pages(text):
         return [site_path(linked_path(target, index)) for target in link_targets(text)]
 
     opening, *sections = index.read_text(encoding="utf-8").split("\n## ")
-    return [{"Home": index.name}, *pages(opening), *({text.splitlines()[0]: pages(text)} for text in sections)]
+    listed = pages("\n".join(sections))
+    first = [page for page in pages(opening) if page not in listed]
+    return [{"Home": index.name}, *first, *({text.splitlines()[0]: pages(text)} for text in sections)]
 
 
 def copy_pages():
