@@ -49,7 +49,7 @@ def in_directory(test):
 
 @plant("recovery-needs-secret", by=Checks((test_operator_requests.test_a_password_is_no_secret,)))
 def a_password_suffices(patch):
-    """A node without a secret serves whoever has completed the handshake."""
+    """A node without a secret serves any caller that has completed the handshake."""
     answer = OperatorRequests.answer
     patch.setattr(OperatorRequests, "answer", lambda self, data, has_secret: answer(self, data, has_secret=True))
 
@@ -97,7 +97,11 @@ def a_hold_trusts_the_survey(patch):
 
 @in_disaster(rules.ONE_EPOCH, "all rival")
 def a_hold_replaces_one_that_was_not_seen(patch):
-    """Two operators who reach different nodes both take the node that they share."""
+    """Two operators who reach different nodes both take the node that they share.
+
+    The later one would still stop if the backup already showed the other's epoch, so that check is removed too.
+    """
+    patch.setattr("raftkv.server.recovery.epoch.unfenced_voters", lambda configuration, reached: set())
     hold = requests.RecoveryRequests._hold
 
     async def overwriting(self, request):
