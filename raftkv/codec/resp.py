@@ -23,7 +23,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import chain
-from typing import Final, Protocol, TypeVar
+from operator import countOf
+from typing import Final, Protocol, TypeVar, cast
 
 from msgspec import Struct
 
@@ -622,6 +623,8 @@ def split_inline(line: bytes) -> list[bytes]:
 
 _Item = TypeVar("_Item")
 
+_SHORT_STRING_LINES = _BULK_LINES[:512]
+_MANY_STRINGS = 32  # from this many on, `encode_short_strings` is faster
 _LONG = 4096
 _INT64 = 1 << 63
 _LINE_BREAKS = {0x0D: 0x20, 0x0A: 0x20}
@@ -645,6 +648,20 @@ def encode_replies(replies: Iterable[Reply], protocol: int) -> bytes:
     return b"".join(parts)
 
 
+def encode_short_strings(values: list[Reply]) -> bytes:
+    """Like `encode_replies`, in half the time. Return nothing unless all `values` are strings of under 512 bytes."""
+    if not values or type(values[0]) is not bytes or countOf(map(type, values), bytes) < len(values):
+        return b""
+    strings = cast("list[bytes]", values)
+    lines = [b""] * (2 * len(strings) + 1)
+    try:
+        lines[:-1:2] = [_SHORT_STRING_LINES[len(string)] for string in strings]
+    except IndexError:
+        return b""
+    lines[1::2] = strings
+    return b"\r\n".join(lines)
+
+
 def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None:
     for reply in replies:
         if reply is OK:
@@ -654,13 +671,16 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
                 parts.append(b"$%d\r\n%b\r\n" % (len(reply), reply))
             else:
                 parts += (b"$%d\r\n" % len(reply), reply, b"\r\n")
+        elif type(reply) is list:
+            parts.append(b"*%d\r\n" % len(reply))
+            if len(reply) >= _MANY_STRINGS and (strings := encode_short_strings(reply)):
+                parts.append(strings)
+            else:
+                _append(parts, reply, protocol)
         elif type(reply) is int and -_INT64 <= reply < _INT64:
             parts.append(b":%d\r\n" % reply)
         elif reply is None:
             parts.append(b"$-1\r\n" if protocol == 2 else b"_\r\n")
-        elif isinstance(reply, list):
-            parts.append(b"*%d\r\n" % len(reply))
-            _append(parts, reply, protocol)
         elif isinstance(reply, Simple):
             parts.append(b"+%b\r\n" % _line(reply.text))
         elif isinstance(reply, int):

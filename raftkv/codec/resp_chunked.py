@@ -8,10 +8,10 @@ at once would also block the loop.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, TypeVar
 
-from raftkv.codec.resp import begin_array, encode_replies
+from raftkv.codec.resp import begin_array, encode_replies, encode_short_strings
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
 
 _Item = TypeVar("_Item")
@@ -27,6 +27,7 @@ NESTED: Final = frozenset((list, dict, SetReply, Pairs, Named))
 
 
 _SHORT_VALUES: Final = 16
+_RELEASED_VALUES: Final = 128
 
 
 def is_short(reply: Reply) -> bool:
@@ -56,8 +57,8 @@ class ChunkedEncoder:
             values = list(islice(self._open[-1], room))
             if not values:
                 self._open.pop()
-            elif _are_flat_and_small(values):
-                made.append(encode_replies(values, self._protocol))
+            elif (strings := encode_short_strings(values)) or _are_flat_and_small(values):
+                made.append(strings or encode_replies(values, self._protocol))
                 room -= len(values)
             else:
                 room = self._take_some(values, room, made)
@@ -94,11 +95,19 @@ def _are_flat_and_small(values: list[Reply]) -> bool:
     """Return whether `values` are flat and small enough to encode without weighing each one, the usual case."""
     if not NESTED.isdisjoint(map(type, values)):
         return False
-    return sum(len(value) for value in values if type(value) is bytes) <= CHUNK_VALUES << _VALUE_BYTES_SHIFT
+    return sum([len(value) for value in values if type(value) is bytes]) <= CHUNK_VALUES << _VALUE_BYTES_SHIFT
 
 
 def _drained(values: Sequence[_Item]) -> Iterator[_Item]:
-    """Yield `values`, dropping the reference to each. Works on a copy, because the sequence may be shared."""
+    """Iterate over `values`, and release them in parts. Works on a copy, because the sequence may be shared."""
+    if len(values) <= _RELEASED_VALUES:
+        return _taken_singly(values)
+    return chain.from_iterable(
+        _taken_singly([values[at : at + _RELEASED_VALUES] for at in range(0, len(values), _RELEASED_VALUES)])
+    )
+
+
+def _taken_singly(values: Sequence[_Item]) -> Iterator[_Item]:
     left = list(values)
     del values
     left.reverse()
@@ -112,9 +121,14 @@ def _weight(reply: Reply, most: int) -> int:
         return 1 + (len(reply) >> _VALUE_BYTES_SHIFT)
     if type(reply) not in NESTED:
         return 1
+    if type(reply) is list and len(reply) >= most:
+        return 1 + len(reply)
     weight = 1
     for value in reply if type(reply) is list else begin_array(reply, 2)[1]:
-        weight += 1 if type(value) is int else _weight(value, most - weight)
+        if type(value) is bytes:
+            weight += 1 + (len(value) >> _VALUE_BYTES_SHIFT)
+        else:
+            weight += _weight(value, most - weight) if type(value) in NESTED else 1
         if weight > most:
             break
     return weight

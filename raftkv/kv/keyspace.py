@@ -25,6 +25,7 @@ either runs out::
     work(n)             n microseconds of computation   spend(n/4)            `Budget.work`
     layout_work(n)      work on a packed collection     work(n)               `Budget.layout`; work(n) before version 4
     expect(n)           n elements, before the first    nothing, but it fails at once if spend(n) would
+    foresee(n)          the same                        expect(n)             nothing
 
 The charges in an entry are machine rules, so every replica must count the same. Caches differ between replicas, and
 fast paths between releases. A fast path may therefore skip a read only if that read is *free*, which means that it
@@ -40,6 +41,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import chain
+from operator import itemgetter
 from typing import Any, Final, NoReturn, Protocol
 
 from xxhash import xxh3_64_digest
@@ -95,7 +97,7 @@ from raftkv.kv.read_ahead import ReadAhead
 from raftkv.kv.replies import Reply, fail
 from raftkv.kv.savepoints import Savepoints
 from raftkv.kv.size_limits import MAX_LOOKUP_BYTES, SIZE_LIMITS
-from raftkv.kv.store import Head, Rows, Writes, cached_head, stored_head
+from raftkv.kv.store import Head, Part, Rows, Writes, cached_head, stored_head
 from raftkv.kv.types import chunked_string
 from raftkv.kv.types.chunked_string import NO_CHUNKING, Sliceable
 from raftkv.kv.types.collection import (
@@ -120,6 +122,9 @@ ELEMENTS_PER_COMMAND: Final = SIZE_LIMITS.elements
 
 _STEP_SHIFT: Final = 9
 """An element costs one extra step per 2**9 bytes."""
+
+ONE_VISIT_BYTES: Final = 1 << _STEP_SHIFT
+"""A shorter element costs exactly one visit."""
 
 _LONG_STEP_SHIFT: Final = 12
 """A value that is read but not returned costs one extra step per 2**12 bytes."""
@@ -213,6 +218,8 @@ class Keyspace(Values):
     """A sorted set with more members has a rank index. In an entry of version 1, no set is that large."""
     exempts_layout = False
     """Whether `layout_work` is counted apart from the other limits. Only so in an entry, from version 4."""
+    is_in_background = False
+    """Whether this is a read on a worker thread, which is not charged for `elements`."""
     _unpaid_work = 0
 
     def __init__(self, rows: Rows, clock_ms: int, now_ms: int = 0, visits: int | None = None) -> None:
@@ -239,6 +246,10 @@ class Keyspace(Values):
         self.read_bytes += _SEEK_BYTES
         found = super().elements(start, end, backwards=backwards)
         return found if self._visits is None else self._counted(found)
+
+    def column(self, start: bytes, end: bytes, count: int, part: Part) -> Iterator[bytes]:
+        """Like `elements`, for only one `part` of a range that has `count` rows."""
+        return map(itemgetter(part), self.elements(start, end))
 
     def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the `ORDERED` rows with start <= name < end. The caller bounds or counts its visits."""
@@ -301,6 +312,11 @@ class Keyspace(Values):
         for row in found:
             self.visit(len(row[0]) + len(row[1]))
             yield row
+
+    def foresee(self, count: int) -> None:
+        """Like `expect`, but only to move a read off the event loop early. An entry ignores it."""
+        if self._visits is not None:
+            self.expect(count)
 
     def _refuse(self) -> NoReturn:
         raise TooSlowForLoop
@@ -1096,6 +1112,9 @@ class Changes(Keyspace, Savepoints):
         """Fail now if visiting `count` elements would exceed the budget."""
         super().expect(count)
         self.budget.expect(count)
+
+    def foresee(self, count: int) -> None:
+        """Do nothing: an entry is charged for the elements that it visits before it fails."""
 
     def work(self, steps: int) -> None:
         """See `Budget.work`."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from raftkv.kv.keyspace import SEEK_STEPS, Keyspace
+from raftkv.kv.keyspace import ONE_VISIT_BYTES, SEEK_STEPS, Keyspace
 
 _FREE_STEPS: Final = 4_000
 """Lookups are charged once they have taken this many steps, so that ordinary reads pay nothing."""
@@ -44,6 +44,15 @@ class MeteredKeyspace(Keyspace):
             self._pay()
         self._unpaid += SEEK_STEPS
         return super().elements(start, end, backwards=backwards)
+
+    def _counted(self, found: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+        for row in found:
+            size = len(row[0]) + len(row[1])
+            if size < ONE_VISIT_BYTES and self._visits:  # all that `visit` does then, without its three calls
+                self._visits -= 1
+            else:
+                self.visit(size)
+            yield row
 
     def _pay(self) -> None:
         steps, self._unpaid = self._unpaid, 0

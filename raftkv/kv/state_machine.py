@@ -97,7 +97,7 @@ from raftkv.kv.shards.ownership import OwnedRead, ShardedChanges, serves
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, decode_state
 from raftkv.kv.shards.steps import Open, Step
 from raftkv.kv.shards.transition import apply_step
-from raftkv.kv.store import Ranges, Rows, Store, View, Writes
+from raftkv.kv.store import Part, Ranges, Rows, Store, View, Writes, column
 from raftkv.kv.types import hash_set, rank_index
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
@@ -908,12 +908,18 @@ class _BackgroundReadKeys(MeteredKeyspace):
     would occupy one for an hour.
     """
 
+    is_in_background = True
+
     def __init__(self, view: MachineView, rows: Rows, clock_ms: int, now_ms: int) -> None:
         super().__init__(rows, clock_ms, now_ms)
         self.select(0)
         self._view = view
         self.offset_ms = view.offset_ms
         self._steps_left = MAX_BACKGROUND_READ_STEPS
+
+    def column(self, start: bytes, end: bytes, count: int, part: Part) -> Iterator[bytes]:
+        scanned = super().column(start, end, count, part)  # charges for the seek
+        return column(self._rows, start, end, count, part) or scanned
 
     def spend(self, steps: int) -> None:
         self.expect(steps)

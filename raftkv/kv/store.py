@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import PurePath
-from typing import Protocol
+from typing import Final, Literal, Protocol
 
 Writes = dict[bytes, bytes | None]
 """One atomic batch: maps each key to its new value, or to None to delete it."""
@@ -22,6 +22,11 @@ Ranges = Sequence[tuple[bytes, bytes]]
 
 Head = tuple[bytes, int]
 """A value row, or just its header if it holds a long string, and the size of the whole row."""
+
+Part = Literal[0, 1]
+"""The `ROW_KEYS` or the `ROW_VALUES`."""
+ROW_KEYS: Final = 0
+ROW_VALUES: Final = 1
 
 
 class Rows(Protocol):
@@ -56,6 +61,15 @@ def lasting_scan(rows: Rows, start: bytes, end: bytes) -> Iterator[tuple[bytes, 
     """Like `Rows.scan`, for a local read (see `raftkv.threads`) that goes on while `rows` are written."""
     scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]] = getattr(rows, "lasting_scan", rows.scan)
     return scan(start, end)
+
+
+def column(rows: Rows, start: bytes, end: bytes, count: int, part: Part) -> Iterator[bytes] | None:
+    """Iterate over one `part` of the `count` rows with start <= key < end, if `rows` can do that faster than `scan`.
+
+    The iterator keeps the store open until it is dropped.
+    """
+    read: Callable[[bytes, bytes, int, Part], Iterator[bytes]] | None = getattr(rows, "column", None)
+    return None if read is None else read(start, end, count, part)
 
 
 class View(Rows, Protocol):

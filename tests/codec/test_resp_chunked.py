@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -69,3 +71,16 @@ def test_long_strings_make_shorter_pieces() -> None:
     values: Reply = [*[bytes(4 << 20)] * 5, *[bytes(100_000)] * 100]
     made = taken([values], 2)
     assert max(map(len, made)) < 7 << 20
+
+
+@pytest.mark.parametrize("odd", [b"", b"\r\n", bytes(511), bytes(512), bytes(5_000), 7, None, [b"x"]], ids=range(8))
+@pytest.mark.parametrize("count", [31, 32, 300, CHUNK_VALUES + 1])
+def test_many_strings_are_encoded_like_single_ones(count: int, odd: Reply) -> None:
+    rng = random.Random(count)
+    values: list[Reply] = [rng.randbytes(rng.randrange(20)) for _ in range(count)]
+    values[rng.randrange(count)] = odd
+    expected = b"*%d\r\n" % count + b"".join(encode_replies([value], 2) for value in values)
+    encoder, chunks = ChunkedEncoder([values], 2), []
+    while not encoder.done:
+        chunks.append(encoder.take())
+    assert b"".join(chunks) == encode_replies([values], 2) == expected

@@ -19,6 +19,7 @@ class Pattern:
         pieces = _pieces(pattern)
         self._whole = len(pieces) == 1
         self._head = re.compile(pieces[0][0], re.DOTALL)
+        self._head_size = pieces[0][1]
         self._tail = re.compile(pieces[-1][0], re.DOTALL)
         self._tail_size = pieces[-1][1]
         self._middle = [re.compile(source, re.DOTALL) for source, size in pieces[1:-1] if size]
@@ -36,10 +37,9 @@ class Pattern:
         """Return whether the whole `key` matches."""
         if self._whole:
             return self._head.fullmatch(key) is not None
-        head = self._head.match(key)
-        if head is None:
+        place = self._head_size
+        if place and self._head.match(key) is None:
             return False
-        place = head.end()
         for piece in self._middle:
             found = piece.search(key, place)
             if found is None:

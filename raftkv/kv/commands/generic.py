@@ -811,11 +811,13 @@ class FindKeys(Read, frozen=True, array_like=True, gc=False, tag=40):
         pattern = compiled(keys, self.pattern)
         found: list[Reply] = []
         size = steps = 0
-        for name, row in rows:
-            key = keys.space.key_of(name)
-            if not pattern.everything:
+        key_of, filters = keys.space.key_of, not pattern.everything
+        for visited, (name, row) in enumerate(rows):
+            key = key_of(name)
+            if filters:
                 cost = pattern.cost(key)
-                keys.spend(cost >> MATCHED_SHIFT)
+                if cost >> MATCHED_SHIFT or not visited & 255:  # spending nothing only notices a cancelled read
+                    keys.spend(cost >> MATCHED_SHIFT)
                 steps += cost
                 if steps > MAX_KEYS_STEPS:
                     fail(f"KEYS exceeds the limit of {MAX_KEYS_STEPS} steps for matching its pattern; use SCAN")

@@ -8,7 +8,7 @@ HINCRBYFLOAT computes in decimal (`kv.algorithms.decimals`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
@@ -40,6 +40,7 @@ from raftkv.kv.types.hash_set import (
     MAX_NAME_BYTES,
     check_names,
     live_fields,
+    live_names,
     name_of,
     put_fields,
     put_named,
@@ -184,15 +185,13 @@ class GetAllFields(Read, frozen=True, array_like=True, gc=False, tag=64):
 
     def read(self, keys: Keyspace) -> Reply:
         collection = keys.collection(self.key, HASH)
-        elements: Iterator[tuple[bytes, bytes]] = iter(())
-        if collection is not None:
-            keys.expect(collection.count)
-            elements = live_fields(keys, collection)
+        if collection is None:
+            return [] if self.parts in (_NAMES, _VALUES) else {}
+        keys.expect(collection.count)
         if self.parts == _NAMES:
-            return [name for name, _ in elements]
-        if self.parts == _VALUES:
-            return [value for _, value in elements]
-        return dict(elements)
+            return [*live_names(keys, collection)]
+        elements = live_fields(keys, collection)
+        return [value for _, value in elements] if self.parts == _VALUES else dict(elements)
 
 
 class CountFields(Read, frozen=True, array_like=True, gc=False, tag=65):

@@ -37,6 +37,7 @@ from raftkv.kv.types.hash_set import (
     check_names,
     has_member,
     in_hash_order,
+    key_suffixes,
     name_of,
     names_of,
     ordered,
@@ -366,6 +367,9 @@ _DIFFERENCE: Final = 3
 
 VISITS_PER_SET: Final = 25
 """Each set in a merge costs as much time as this many visits, and holds an iterator in memory."""
+_SCANNED_PER_LOOKUP: Final = 8
+"""A background read scans this many members in the time that it takes to look up one."""
+
 _FEW_SETS: Final = 8
 """The first this many sets of a merge are free."""
 
@@ -450,7 +454,9 @@ def _combined(keys: Keyspace, operation: int, sets: list[Collection | None]) -> 
 
 def _suffixes(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
     """Iterate over the members in ascending order of their row key suffixes (hash and member)."""
-    return (row[PREFIX_BYTES:] for row, _ in in_hash_order(keys, collection))
+    if collection.packed:
+        return (row[PREFIX_BYTES:] for row, _ in in_hash_order(keys, collection))
+    return key_suffixes(keys, collection, PREFIX_BYTES)
 
 
 def _found_in(keys: Keyspace, sets: list[Collection], member: bytes) -> Iterator[bool]:
@@ -465,9 +471,26 @@ def _found_in(keys: Keyspace, sets: list[Collection], member: bytes) -> Iterator
 
 def _intersection(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
     smallest, *others = sorted(sets, key=lambda each: each.count)
-    for member in names_of(keys, smallest):
-        if not others or all(_found_in(keys, others, member)):
-            yield member
+    if _merging_is_quicker(keys, smallest, others):
+        return _merged(keys, smallest, _suffixes(keys, others[0]), shared=True)
+    names = names_of(keys, smallest)
+    return (member for member in names if all(_found_in(keys, others, member))) if others else names
+
+
+def _merging_is_quicker(keys: Keyspace, first: Collection, others: list[Collection]) -> bool:
+    """Return whether a background read should scan the only other set, rather than look up the members of `first`."""
+    is_pair = keys.is_in_background and len(others) == 1 and not first.packed
+    return is_pair and others[0].count <= _SCANNED_PER_LOOKUP * first.count
+
+
+def _merged(keys: Keyspace, first: Collection, suffixes: Iterator[bytes], *, shared: bool) -> Iterator[bytes]:
+    """Yield the members of `first` that are among the ascending `suffixes`, or unless `shared` those that are not."""
+    other = next(suffixes, None)
+    for suffix in _suffixes(keys, first):
+        while other is not None and other < suffix:
+            other = next(suffixes, None)
+        if (suffix == other) is shared:
+            yield suffix[HASH_BYTES:]
 
 
 def _charge(sets: Sequence[object]) -> int:
@@ -485,18 +508,9 @@ def _union(keys: Keyspace, sets: list[Collection]) -> Iterator[bytes]:
 
 
 def _difference(keys: Keyspace, first: Collection, others: list[Collection]) -> Iterator[bytes]:
-    if first.count * len(others) <= sum(other.count for other in others):
-        for member in names_of(keys, first):
-            if not any(_found_in(keys, others, member)):
-                yield member
-        return
-    without = _union(keys, others)
-    gone = next(without, None)
-    for suffix in _suffixes(keys, first):
-        while gone is not None and gone < suffix:
-            gone = next(without, None)
-        if suffix != gone:
-            yield suffix[HASH_BYTES:]
+    if first.count * len(others) > sum(other.count for other in others) or _merging_is_quicker(keys, first, others):
+        return _merged(keys, first, _union(keys, others), shared=False)
+    return (member for member in names_of(keys, first) if not any(_found_in(keys, others, member)))
 
 
 def _parse_combine(operation: int) -> Callable[[Sequence[bytes]], Command]:

@@ -43,6 +43,7 @@ from raftkv.kv.types.stream import (
     find,
     find_entry,
     following_id,
+    foresee,
     format_id,
     open_stream,
     parse_bound,
@@ -207,8 +208,9 @@ class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
             return []
         if self.count == 0:
             return NO_ARRAY
+        foresee(keys, stream, self.start, self.end, self.count)
         found = entries(keys, stream, self.start, self.end, backwards=self.backwards)
-        return [entry_reply(*entry) for entry in islice(found, self.count)]
+        return [entry_reply(entry_id, fields) for entry_id, fields in islice(found, self.count)]
 
 
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
@@ -430,7 +432,7 @@ class AwaitLastEntries(AwaitStreams, frozen=True, array_like=True, gc=False, tag
 
 def entry_reply(entry_id: Id, fields: Fields) -> Reply:
     """Format an entry for a reply."""
-    return [format_id(entry_id), list(fields)]
+    return [format_id(entry_id), [*fields]]
 
 
 def entry_reply_at(keys: Keyspace, stream: Stream, entry_id: Id) -> Reply:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse
+from operator import itemgetter
 from typing import Final, TypeVar
 
 from xxhash import xxh3_64_digest
@@ -24,6 +25,7 @@ from raftkv.kv.encoding import ELEMENTS, HASH, HASH_BYTES, SET, SORTED_SET
 from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.store import ROW_KEYS
 from raftkv.kv.types import conversion, packed, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, VALUE_ROW, Collection
 from raftkv.kv.types.hash_ttl import hidden_fields, is_expired, may_hide_fields, persist_fields
@@ -106,7 +108,21 @@ def names_of(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
         return visited(keys, collection, _decode(collection)[0])
     if collection.packed:
         return iter(_decoded(keys, collection)[0])
-    return (row[_NAME_AT:] for row, _ in keys.elements(collection.prefix, collection.end))
+    return key_suffixes(keys, collection, _NAME_AT)
+
+
+def key_suffixes(keys: Keyspace, collection: Collection, start: int) -> Iterator[bytes]:
+    """Iterate over the row keys of a collection that is not packed, each from the byte `start` on."""
+    return map(
+        itemgetter(slice(start, None)), keys.column(collection.prefix, collection.end, collection.count, ROW_KEYS)
+    )
+
+
+def live_names(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
+    """Iterate over the names of `live_fields`."""
+    if collection.packed or may_hide_fields(keys, collection):
+        return (name for name, _ in live_fields(keys, collection))
+    return names_of(keys, collection)
 
 
 def visited(keys: Keyspace, collection: Collection, elements: Iterable[_Element]) -> Iterator[_Element]:

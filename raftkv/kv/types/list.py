@@ -19,6 +19,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
+from operator import itemgetter
 from typing import Final, NoReturn
 
 from raftkv.errors import StateDamaged
@@ -26,6 +27,7 @@ from raftkv.kv.cost_limits import UNCOUNTED_ELEMENT_BYTES
 from raftkv.kv.keyspace import SEEK_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.store import ROW_VALUES
 from raftkv.kv.types.collection import Collection
 
 MAX_LIST_STEPS: Final = SIZE_LIMITS.list_steps
@@ -47,6 +49,7 @@ _LOOKED_UP: Final = 4
 """A write looks up this many elements before it starts a scan, which costs far more. A queue's LREM seldom needs more."""
 
 _POSITION: Final = struct.Struct(">Q")
+_value: Final = itemgetter(ROW_VALUES)
 
 
 def row_at(elements: Collection, index: int) -> bytes:
@@ -70,14 +73,17 @@ def between(keys: Keyspace, elements: Collection, start: int, stop: int, *, back
     Raises:
         StateDamaged: a row is missing.
     """
-    return _values(keys.elements(row_at(elements, start), row_at(elements, stop), backwards=backwards), start, stop)
+    low, high = row_at(elements, start), row_at(elements, stop)
+    if backwards:
+        return _complete(map(_value, keys.elements(low, high, backwards=True)), start, stop)
+    return _complete(keys.column(low, high, stop - start, ROW_VALUES), start, stop)
 
 
-def _values(rows: Iterator[tuple[bytes, bytes]], start: int, stop: int) -> Iterator[bytes]:
-    """Yield the values of `rows`, and check that there are `stop - start` of them."""
+def _complete(values: Iterator[bytes], start: int, stop: int) -> Iterator[bytes]:
+    """Yield `values`, and check that there are `stop - start` of them."""
     found = start
     # Never read past the last row: finding the next one may mean skipping millions of tombstones.
-    for _, value in islice(rows, max(stop - start, 0)):
+    for value in islice(values, max(stop - start, 0)):
         yield value
         found += 1
     if found < stop:
@@ -119,7 +125,7 @@ def _walk(changes: Changes, elements: Collection, start: int, stop: int, backwar
     if len(indices) > _LOOKED_UP:
         start, stop = (start, stop - _LOOKED_UP) if backwards else (start + _LOOKED_UP, stop)
         rows = changes.merged_rows(row_at(elements, start), row_at(elements, stop), backwards)
-        yield from _values(rows, start, stop)
+        yield from _complete(map(_value, rows), start, stop)
 
 
 def expect(changes: Changes, count: int, each: int = 1) -> None:

@@ -239,6 +239,12 @@ def entries(
         yield _id_at(name), _fields(keys, value)
 
 
+def foresee(keys: Keyspace, stream: Stream, start: Id, end: Id, count: int | None) -> None:
+    """Call `Keyspace.foresee` for up to `count` of the `entries`, if the range has all of them."""
+    if start <= stream.first and stream.last <= end:
+        keys.foresee(stream.length if count is None else min(count, stream.length))
+
+
 def find_entry(keys: Keyspace, stream: Stream, entry_id: Id) -> Fields | None:
     """Return the fields of the entry `entry_id`, or None.
 
@@ -343,8 +349,8 @@ def _rows(
 def _id_at(name: bytes) -> Id:
     if len(name) != _ENTRY_AT + _id.size:
         raise_truncated(name)
-    ms, sequence = _id.unpack_from(name, _ENTRY_AT)
-    return ms, sequence
+    found: Id = _id.unpack_from(name, _ENTRY_AT)
+    return found
 
 
 def _fields(keys: Keyspace, value: bytes) -> Fields:

@@ -17,6 +17,8 @@ The code relies on these observed properties of rocksdict 0.3.29:
   memtable that collects many is flushed early.
 - An iterator has only a pointer into the `bytes` of its upper bound, so `_Iterator` owns both. The setter of the lower
   bound sets the upper one.
+- `Rdict.keys`, `values` and `items` are 2 to 3 times quicker than an iterator's methods. But they read one row ahead, and
+  just end at a corrupt block, so an iterator must confirm their end.
 - `compact_range` releases the GIL, and reports no error.
 - Errors are plain `Exception`s that carry RocksDB's message.
 """
@@ -34,8 +36,9 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
+from operator import itemgetter
 from pathlib import Path, PurePath
-from typing import Final, TypeVar, cast
+from typing import Any, Final, Literal, TypeVar, cast
 
 from msgspec import Struct
 
@@ -43,7 +46,7 @@ from raftkv import polling
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.store import ROW_KEYS, Part, Ranges, Writes
 from raftkv.storage.descriptors import StoreLacksDescriptors, is_shortage
 from raftkv.storage.state import blob_files, checkpoints, exit_handlers
 from raftkv.storage.state.after_fork import usable_rocksdict
@@ -660,24 +663,43 @@ class RocksView:
     ) -> Iterator[tuple[bytes, bytes]]:
         """Like `RocksStore.scan`. Scans can be interleaved: they seek again for each page."""
         left = -1 if limit is None else limit
-        most = _FIRST_PAGE_ROWS
+        most, has_short_rows = _FIRST_PAGE_ROWS, False
         while left and not self._gaps.cover(start, end):
-            page: list[tuple[bytes, bytes]] = []
-            size = 0
-            for row in self._iterator(end).rows(start, end, left if 0 < left < most else most, backwards):
-                page.append(row)
-                size += len(row[0]) + len(row[1])
-                if size > _PAGE_BYTES:
-                    break
-            if not page and start < end and self._store is None:
-                self._missed(start)
+            is_unchecked = has_short_rows and left < 0 and not backwards and self._store is not None
+            if is_unchecked:
+                page, size = _page(islice(self._unchecked("items", start, end), most))
+            else:
+                page, size = _page(self._iterator(end).rows(start, end, left if 0 < left < most else most, backwards))
+                if not page and start < end and self._store is None:
+                    self._missed(start)
             yield from page
-            if size <= _PAGE_BYTES and len(page) < most:
+            if size <= _PAGE_BYTES and len(page) < most and not is_unchecked:
                 return
             left -= len(page)
-            last, _ = page[-1]
-            start, end = (start, last) if backwards else (last + b"\0", end)
-            most = _PAGE_ROWS
+            if page:
+                last, _ = page[-1]
+                start, end = (start, last) if backwards else (last + b"\0", end)
+            most, has_short_rows = _PAGE_ROWS, len(page) == most
+
+    def column(self, start: bytes, end: bytes, count: int, part: Part) -> Iterator[bytes]:
+        """See `raftkv.kv.store.column`."""
+        found = 0
+        for item in self._unchecked("keys" if part == ROW_KEYS else "values", start, end):
+            found += 1
+            yield item
+        if found < count:
+            yield from map(itemgetter(part), islice(self.scan(start, end), found, None))
+
+    def _unchecked(self, method: Literal["keys", "values", "items"], start: bytes, end: bytes) -> Iterator[Any]:
+        """Iterate quickly over the beginning of a range: nothing once the store has been written, and at most up to a
+        corrupt block. The caller must keep `end` alive, as `_Iterator` does."""
+        if (store := self._store) is not None and start < end:
+            options = rocksdict.ReadOptions()
+            options.set_iterate_upper_bound(end)
+            with store._writing, contextlib.suppress(Exception):  # the iterator that confirms the end reports it
+                if store._writes == self._writes:
+                    return cast("Iterator[Any]", getattr(store._database, method)(from_key=start, read_opt=options))
+        return iter(())
 
     def count(self, start: bytes, end: bytes) -> int:
         """Like `RocksStore.count`, but have the store keep the count for later views (see `row_counts`)."""
@@ -702,6 +724,18 @@ class RocksView:
         if iterator is None:
             raise StorageError(f"a view of the state in {self._path} was read after it was closed")
         return iterator
+
+
+def _page(rows: Iterator[Row]) -> tuple[list[Row], int]:
+    """Take `rows` up to the one that exceeds `_PAGE_BYTES`, and return them and their size."""
+    page: list[Row] = []
+    size = 0
+    for row in rows:
+        page.append(row)
+        size += len(row[0]) + len(row[1])
+        if size > _PAGE_BYTES:
+            break
+    return page, size
 
 
 class RocksEngine:

@@ -6,6 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from raftkv.errors import StateDamaged
+from raftkv.kv.store import ROW_KEYS, ROW_VALUES
 from raftkv.storage.state.rocksdb import RocksStore
 
 KEYS = [b"k%04d" % number for number in range(300)]
@@ -64,3 +66,17 @@ def test_an_iterator_keeps_its_bound_alive(tmp_path):
         rows = store._iterator(Bound(b"c")).rows(b"a", b"z", None, False)
         assert (next(rows)[0], freed) == (b"a", [])
         assert ([key for key, _ in rows], freed) == ([b"b"], [True])
+
+
+@pytest.mark.parametrize("part", [None, ROW_KEYS, ROW_VALUES])
+def test_a_long_scan_of_a_view_reports_a_corrupt_block(tmp_path, part):
+    rng = random.Random(0)
+    with closing(RocksStore(tmp_path / "store")) as store:
+        store.write({b"k%04d" % number: rng.randbytes(100) for number in range(3_000)})
+        store.flush()
+        [table] = store.path.glob("*.sst")
+        with table.open("r+b") as file:
+            file.seek(table.stat().st_size // 2)
+            file.write(bytes(64))
+        with closing(store.view()) as view, pytest.raises(StateDamaged):
+            list(view.scan(b"k", b"l") if part is None else view.column(b"k", b"l", 3_000, part))
