@@ -240,8 +240,9 @@ class Episode:
         backed_up = history.backed_up
         self._write(is_backed_up=len(history.epochs) > 1 or not self._cut_off)  # that fails in a fork
         history.backed_up = backed_up
+        before_read = dict(history.acknowledged)  # the clients go on writing
         keys = site.wait(lambda: (leader := site.leader()) and site.call(leader, "SMEMBERS", "keys"))
-        history.check_keys({key.decode() for key in keys}, self._witnesses)
+        history.check_keys(before_read, {key.decode() for key in keys}, self._witnesses)
         site.pause(0)
 
     def _await_former_majority(self):

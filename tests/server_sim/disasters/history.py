@@ -51,14 +51,14 @@ class History:
         if len(self.epochs) > 2:
             self.violate(ONE_EPOCH, f"{host.name} begins a second new epoch")
 
-    def check_keys(self, keys, witnesses):
+    def check_keys(self, acknowledged, keys, witnesses):
         """A write may be lost only if it is from before the recovery, and neither `witnesses` nor the backup had it."""
 
         def is_required(key, cluster_id, position):
             is_witnessed = any(self.reached.get((host, cluster_id), Position()) >= position for host in witnesses)
             return is_witnessed or key in self.backed_up or cluster_id == self.epochs[-1]
 
-        if lost := [key for key, write in self.acknowledged.items() if key not in keys and is_required(key, *write)]:
+        if lost := [key for key, write in acknowledged.items() if key not in keys and is_required(key, *write)]:
             self.violate(KEEPS_WRITES, f"the acknowledged writes {lost[:5]} are lost")
 
     def check_directory(self, host):
