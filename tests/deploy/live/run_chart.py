@@ -71,7 +71,7 @@ def test_chart(sandbox, bucket):
         until("raftkv-0 to ask for admission", lambda: "not_admitted" in status())
         (sandbox.directory / "s3.env").write_text(bucket.variables)
         update, _, wait = procedure("kubernetes", "Updating").strip().rpartition("\n")
-        sandbox.run(f"{update} --set backup.every=15s")
+        sandbox.run(f"{update} --set backup.every=15s,backup.log=1s")
         assert_update_waits(sandbox, counter)
         follow(step("kubernetes", "Replacing a lost volume", "member replace"))
         sandbox.run(wait)
@@ -86,7 +86,7 @@ def test_chart(sandbox, bucket):
         counter.advances()
 
     sandbox.run("kubectl exec raftkv-0 -- raftkv config set backup_keep 1000 --config /etc/raftkv-members/raftkv.toml")
-    bucket.next_backup()
+    sandbox.run("kubectl exec raftkv-0 -- raftkv backup wait")
     for lost, command in ((1, 2), "raftkv recover"), ((0, 1, 2), "backup restore"):
         recover(sandbox, kubelet, lost, command)
         until("the Service", lambda: sandbox.output("raftkv get count --config prod/client.toml"))

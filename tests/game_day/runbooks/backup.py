@@ -1,5 +1,7 @@
 """docs/operations/backup.md"""
 
+import re
+
 from tests.game_day.day import FIRST_LOCATION
 from tests.game_day.machines import Finding, settings_in, until
 from tests.game_day.runbook import CONFIRMED, examples, runbook
@@ -51,7 +53,10 @@ def restore(day, page, replacements=(), only_prepares=False):
 
 def restore_moment(day, location, moment, passphrase):
     source = f"{location} --at '{moment}'"
-    if _with_passphrase(day, passphrase):
+    if location != day.location:  # without --log, the restore refuses, and prints that option
+        refusal = day.terminal.raftkv("backup", "verify", day.path_of(location), "--key-file", "prod/backup.key")[1]
+        restore_manually(day, f"{source} {re.search(r'--log [a-z]+-log-[-0-9a-f]+', refusal)[0]}", passphrase)
+    elif _with_passphrase(day, passphrase):
         restore_manually(day, source, passphrase)
     else:
         restore(day, {"s3://backups/raftkv": source})

@@ -45,11 +45,9 @@ def put_back_copy(day, page, n3, copy):
     page.step("Wait until the node counts")
     n3.wait_until_ready_or_stopped()
     until(f"{n3.name} to count or to stop", lambda: not n3.is_running or day.counts(n3))
-    if not n3.is_running:
-        page.leave()
-        replace_node(day, n3)
-        return
     page.step("If it waits for a voter that is lost for good")
     page.step("Put back the original settings").run()
+    if not n3.is_running:
+        replace_node(day, n3)
     page.step("Check the cluster")
     check_the_cluster(day)
