@@ -119,7 +119,7 @@ def set_command(name: str, value: str, timeout: float, **access: Any) -> None:
     \b
     Examples:
       raftkv config set backup_keep 48 --config prod/operator.toml
-      raftkv config set backup_to s3://backups/raftkv-2 --config prod/operator.toml
+      raftkv config set backup_to s3://backups/new --config prod/operator.toml
     """
     editor = _editor(timeout, access)
     if name == "backup_to":

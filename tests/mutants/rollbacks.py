@@ -28,14 +28,14 @@ def a_rollback_covers_the_writes_during_its_question(patch):
 @plant("rollback-keeps", by=Checks((tests.test_an_upload_that_ends_after_the_rollback_makes_a_fork,)))
 def a_rollback_covers_a_running_upload(patch):
     """A piece counts by its name, although it is incomplete."""
-    patch.setattr(rollback, "_reach", Log.as_ancestor)
+    patch.setattr(Log, "reach", Log.as_ancestor)
 
 
 @plant("rollback-keeps", by=Checks((tests.test_the_other_side_of_a_fork_is_kept_and_needs_its_name,)))
 def the_other_side_of_a_fork_becomes_an_ancestor(patch):
     """Retention then deletes it."""
-    reach = rollback._reach
-    patch.setattr(rollback, "_reach", lambda log: replace(reach(log), restored_us=1))
+    reach = Log.reach
+    patch.setattr(Log, "reach", lambda log: replace(reach(log), restored_us=1))
 
 
 @plant("rollback-atomic", by=Checks((tests.test_a_rollback_that_is_killed_has_happened_or_not,)))

@@ -696,9 +696,12 @@ class RocksView:
         if (store := self._store) is not None and start < end:
             options = rocksdict.ReadOptions()
             options.set_iterate_upper_bound(end)
-            with store._writing, contextlib.suppress(Exception):  # the iterator that confirms the end reports it
+            with store._writing:
                 if store._writes == self._writes:
-                    return cast("Iterator[Any]", getattr(store._database, method)(from_key=start, read_opt=options))
+                    try:
+                        return cast("Iterator[Any]", getattr(store._database, method)(from_key=start, read_opt=options))
+                    except Exception:  # rocksdict has no narrower type; the iterator that confirms the end reports it
+                        return iter(())
         return iter(())
 
     def count(self, start: bytes, end: bytes) -> int:
