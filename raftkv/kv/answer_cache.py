@@ -7,6 +7,17 @@ No thread takes a lock, because a signal handler may interrupt a reader and then
 
 So a cell that is filled late has been removed already, and every filled cell that can be found is current.
 `server.local_reads` decides when the state may be read at all.
+
+What each event removes:
+
+- An entry writes fields of a hash that is not packed: those items, and the key's other answers.
+- Any other change of a key: the key's items and answers.
+- A flush, `SWAPDB` or a change of slots: everything.
+- An entry leaves expired data undeleted: everything.
+- The state is quarantined, dropped, reopened or replaced; the node fails or stops: everything, until it serves again.
+- The node has no leader, and something may expire: everything, until it has a leader.
+- A fork: the child's access to the tables (`forks.process_flag`); without `MADV_WIPEONFORK`, every read consults the
+  node.
 """
 
 from __future__ import annotations

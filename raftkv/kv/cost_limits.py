@@ -8,6 +8,44 @@ The entry's total never refuses a command. It decides when the remaining command
 
 All numbers here are machine rules, because they decide what a command does. Version 1 entries use
 `kv.versions.v1_rules.SharedBudget`.
+
+The limits on bytes concern `APPEND`, `SETRANGE`, `SETBIT`, `BITFIELD`, `BITOP`, `COPY`, `RENAME`, changes of expiry,
+`SET` with `GET`, `GETSET`, `GETDEL` and `GETEX`.
+
+*Steps:*
+
+- Visiting an element costs one step, plus one for each whole 512 bytes of it. A moved list element costs four times as
+  much.
+- Each member stored by `SINTERSTORE`, `SUNIONSTORE` or `SDIFFSTORE` counts once more. A sorted set member that is found
+  and then stored or removed costs further steps, but no visit.
+- `COPY` visits all rows of a collection, which is two per sorted set member. `SORT` visits each element, each key that
+  a pattern names, and each stored item.
+- For `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY`, each value row that they pass is a visit, plus one for each 4 KiB.
+- These also cost one step: each whole 4 KiB read of a value above 16 KiB, each whole 4 KiB written that did not come
+  with the command, and each 512 bytes that `BITOP` combines. A hash field looked up by name and a watched key count as
+  values read. An overwritten string does not.
+- Reading or editing part of a long string is charged for the chunks that it touches. The edits of one key hold at most
+  its length. `BITPOS` is charged for each 16 KiB that it searches.
+
+*Work:*
+
+- Long row keys, seeks, patterns, `LCS`, bit counting, long decimals, stream entries with many fields, `RESTORE`,
+  `FLUSHALL` and writing a HyperLogLog count as work.
+- Each call of a script costs 3 steps, and skipping 8 rows that the entry has deleted costs one.
+- A search in a rank index costs 30 steps, and 30 more if the entry has changed the set.
+
+*Layout work* is searching, decoding, rewriting and converting packed rows, and deleting chunks. The other budgets count
+only the elements that a command asks for, and copies.
+
+- Listing or converting a packed hash or set is charged for each element and each 512 bytes. Once a command has searched
+  more than 64 KiB of one, each 2 KiB is a step. Its row counts as rewritten inside a transaction or script, and once
+  the batch has changed more than 1,024 rows.
+- A packed sorted set is searched and rewritten at the same costs. Reading a range or converting the set costs the
+  members concerned, and one step for each 512 bytes of the row.
+- Drawing random elements costs one step for each 4 elements and each 2 KiB of the row. Deleting a chunk costs one step.
+- Once a batch has changed 50,000 rows, a transaction or script leaves a collection packed beyond its limits, a hash or
+  set with the mark `l`. It still converts one that then doubles its count, grows by 64 bytes per element, or exceeds 64
+  KiB.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ SETs pay for a scan that builds it in small steps, so a node that serves none sp
 
 Invariant: in the part of a space that the scan has passed, each row of those kinds is in the filter. Leaving out the
 read of any other row changes no result and no cost, so replicas need not have the same filter.
+
+Among a million keys, that read costs three times as much as the write with its flushes and compactions. A `SET` with a
+TTL always reads, because it must find the old entry in the expiry index.
+
+After a start or a snapshot, each `SET` advances a scan of the keys by 8 rows, and an entry by at most 2,048. Keys that
+the scan has not reached are read as usual. The filter is also rebuilt after about 4 million new such keys, which drops
+the deleted ones.
 """
 
 from __future__ import annotations

@@ -9,6 +9,17 @@ Invariants:
   The dry run therefore records none if it did anything that a replay would not, such as the calls of an aborted script.
 - Effects are taken only by the entry that they were computed for, on the state that they were computed from. They begin
   with a hash of both.
+
+When an entry is replayed, and why:
+
+- The hash differs: the dry run saw another state.
+- Keyspace notifications are on, a tracking client needs the order or the writers of the entry's changes, or a history
+  query lists or splits the entry: they observe each command.
+- The effects have more than 1 KiB for each call or 16 MiB in all, or do not fit the entry: sending them would cost more
+  than the replay, as after `APPEND` to a long value.
+- The disk or the quota is nearly full: the entry stays as small as it can.
+- A script was aborted: its calls have used IDs and budget, which a replay does not.
+- The entry flushes or swaps databases, or a session batch is rejected: too rare to need a format.
 """
 
 from __future__ import annotations

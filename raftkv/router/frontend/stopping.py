@@ -20,6 +20,20 @@ Invariants:
 
 - A connection is closed here only after every request that took effect has been answered.
 - After a refusal, no read or write of that connection is served.
+
+Heuristics:
+
+- The protocol does not mark the end of a pipeline. A request counts as the rest of one if earlier requests are
+  unanswered, or if it follows 4,000 bytes that were sent together and did not end with `EXEC`. ioredis resends only
+  unanswered commands, so it is disconnected as soon as its earlier requests are answered.
+- The node does not wait for a part of a pipeline that has not begun to arrive, so the client may repeat the whole
+  pipeline.
+- A blocking command counts as sent alone if all earlier requests had been answered when it arrived. That can happen
+  inside a pipeline, as after a long `PUBLISH`, and the client may then repeat that pipeline too.
+- A client counts as raftkv's own if it uses `RAFTKV.*` commands, or has sent `HELLO` without `CLIENT SETINFO LIB-NAME`.
+  The name counts even if the ACL denies that command.
+- A worker that has just popped a job may have to record it. So the node serves new requests until that worker sends its
+  next command on that connection, for at most 0.5 s. Idle connections stay open meanwhile.
 """
 
 from __future__ import annotations

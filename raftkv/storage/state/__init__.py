@@ -20,4 +20,27 @@ Modules
     `exit_handlers`     notices that RocksDB has shut down before Python
     `directory`         `StateDirectory`: the live generation, checkpoints, snapshot installation and quarantine
     `snapshot_staging`  assembles and verifies a snapshot, and resumes interrupted transfers
+
+A replacement for rocksdict must offer all of this:
+
+- Files: It reads RocksDB 9.8's tables and blob files, with LZ4. It writes files that 9.8 reads, because snapshots go to
+  older nodes as files.
+- Data: Keys and values are raw bytes in bytewise order, in the default column family. raftkv uses no transactions or
+  merge operators.
+- Opening: There is a read-only mode that changes no file. Given options override the stored ones.
+- Writes: Atomic batches have puts, deletes and range deletes, with `disableWAL` and `no_slowdown`.
+- Reads: There are point reads and iterators. An iterator sees the database as of its creation, seeks and steps in both
+  directions, and reports its status. It takes an upper bound and `max_skippable_internal_keys`.
+- Upkeep: It has `Flush`, `CompactRange` with its options, `SetOptions`, checkpoints and `CancelAllBackgroundWork`.
+- Inspection: It lists the live tables with their sizes and key ranges, and returns string and integer properties,
+  including `rocksdb.sstables`.
+- Options: It can set everything in `_open` of `rocksdb.py`, including blob files, the hyper clock cache and partitioned
+  filters.
+- Threads: Several threads can use one database. Flushes and compactions release the GIL.
+- Errors: Exceptions carry RocksDB's message, which distinguishes a full disk, corruption, a held lock and a write
+  stall.
+- Forks: RocksDB is linked statically into one extension module, so that a forked child can load a second copy.
+
+The docstrings of `rocksdb.py` and `blob_files.py` list the observed behaviour that the code relies on. Judge a
+replacement with `pytest tests/storage tests/compat` and `make against`.
 """

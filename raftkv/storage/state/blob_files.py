@@ -11,6 +11,9 @@ The code relies on these properties of RocksDB 9.8:
 - Blobs are read whatever the options say, and the options can change while the database is open.
 - Options are parsed by the process's locale, which may expect a decimal comma. So a fraction is written as `5e-1`.
 - Only the property `rocksdb.sstables` lists the blob files. It shows keys in hexadecimal, so none can pass for a file.
+
+rocksdict offers no blob cache, and its build computes CRC-32C in software. So each read of a large value from a file
+costs about 1 ms more for each MiB than from a table.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The MANIFEST is only appended to, and names a file only once that is complete and durable. So a copy of it, with links
 to the files that it names, is what a crash at that moment would have left. A compaction may delete such a file before
 it is linked, so the caller must open the copy, and pass the files that it needs to `finish`.
+
+Only opening that copy, to check it and read its position, holds the GIL: for up to 20 ms per MiB of MANIFEST. A new
+MANIFEST begins at 1 MiB (1 KiB per file in a larger store) and after a purge.
 """
 
 from __future__ import annotations

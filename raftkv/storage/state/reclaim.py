@@ -19,6 +19,11 @@ never be compacted by themselves. Two more compactions therefore look after a st
 
 Compactions that free little are followed by a pause, which bounds their share of the disk's time. Under a quota,
 writes may be waiting for the space, so a large deletion ends the pause.
+
+A survey runs at most every 10 s. The allowed garbage is half of the live data but at least 128 MiB, and a collection
+leaves half of that. With 1,024 more blob files than one for every 16 MiB, all values are merged into files of 32 MiB.
+Values move in steps of 128 MiB, or of the size of the tables if that is more. A step takes at most a quarter of the
+free space, but at least one file.
 """
 
 from __future__ import annotations

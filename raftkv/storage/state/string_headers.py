@@ -3,6 +3,9 @@
 This serves the strings that entries before version 6 wrote as one row. A chunked string has a short row of its own.
 
 Invariant: each header is that of the stored row. Forgetting one is always safe.
+
+The cache takes 8 MiB, for about 30,000 rows, and serves `EXISTS`, `TYPE`, `TTL`, `STRLEN`, `WATCH`, `DEL`, `SET` and
+expiry. Limits on writes ignore it, because it differs between replicas.
 """
 
 from __future__ import annotations

@@ -15,6 +15,27 @@ Invariants:
 - These hold even if a signal handler raises during a read, as it may in the main thread of an embedding program.
 - A local read (see `raftkv.threads`) takes no lock and changes none of the above. It has caches of its own, and may
   return anything if it overlaps a write, because `server.local_reads` then discards it.
+
+When the cache drains, and why:
+
+- Beyond 12,288 dirty rows, or 4 to 8 MiB: that bounds its memory, and the time for which a drain blocks the event loop:
+  15 to 30 ms.
+- Beyond 1,536 rows, 32 times, if less than a quarter of the writes that filled it were overwrites: long drains gain
+  nothing then.
+- Every 100 ms, if at most 1,536 rows are dirty: under a light load, short drains keep the latency low.
+- Before a flush or a checkpoint: those must cover every earlier write.
+- Before a range deletion, or a batch of more than 6,144 rows or 1 MiB: such a batch goes straight to RocksDB, and must
+  not overtake others.
+- Before a view is taken: long reads are quicker without dirty rows.
+- Once scans have stepped over 4 deletions for each dirty row: polling a queue would otherwise get slower and slower.
+- When writes pause or space is short, before a purge, and every 5 seconds: only RocksDB can free the space of deleted
+  rows.
+
+A scan merges the dirty rows of its range with RocksDB's, and causes no drain itself. After a failed drain, the next
+write bypasses the cache, as after a failed flush, and its error makes the replica reopen the store and replay the log.
+
+Rows that were recently read or written are kept for lookups in up to 16 MiB. That part is emptied when it is full, and
+at a range deletion.
 """
 
 from __future__ import annotations
