@@ -2,6 +2,10 @@
 
 A *day* rewrites, expires or deletes every kind of data, and leaves as much as it found. Both clusters compact their logs
 and take history checkpoints far more often than by default, so that minutes accumulate what otherwise takes months.
+
+The scenario replaces all of a small data set 1,825 times, with a log compaction
+every 50 entries and a history checkpoint about every second. Then it alternates with five new clusters that have the
+same settings and data, at 1,000 requests per second.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Closed-loop throughput of commands other than plain SET and GET, with 64 clients."""
+"""Closed-loop throughput of commands other than plain SET and GET, with 64 clients.
+
+etcd has two equivalents: puts to one key, and transactions of puts in place of `MSET`.
+"""
 
 from __future__ import annotations
 

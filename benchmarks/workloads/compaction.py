@@ -3,6 +3,9 @@
 A compaction makes the state durable so that the log up to that point can be deleted. Where a copy of the state is
 needed, it is hard-linked. A snapshot for another node is also read and verified, which takes longer with more keys;
 restart.py measures that as part of an empty follower's catch-up.
+
+The log compaction runs once per second. A separate writer fsyncs 4 KiB on the same disk, to show when the disk itself
+stalls.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Locks, watches and leases, compared with etcd.
 
 One process drives either system with the same code, through the clients of `loads.coordination_clients`.
+
+Live leases: 10,000 leases with a TTL of 10 s are renewed three times per TTL, each by its own request, over 100
+connections. Another client writes 50 times per second. raftkv commits each renewal to the log; etcd renews in the
+leader's memory, which is cheaper, but restarts all TTLs after an election.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Call counts are the same in every Python version, so a test guards them against regressions. Bytecode counts depend on
 the interpreter.
+
+Both are counted on three nodes in one thread with a frozen clock, from the parser to the log and the store.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Moving a Redis in: the writers' pause and the source's load with `--follow`, and the CPU time of the plain imports."""
+"""Moving a Redis in: the writers' pause and the source's load with `--follow`, and the CPU time of the plain imports.
+
+The source takes 1,000 writes a second, to strings, a queue or a stream. Its peak
+memory and the bytes read come from its `INFO`, and include the replies to that writer.
+"""
 
 from __future__ import annotations
 

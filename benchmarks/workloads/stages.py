@@ -1,4 +1,8 @@
-"""The leader's CPU time per request, broken down by component with a sampling profiler."""
+"""The leader's CPU time per request, broken down by component with a sampling profiler.
+
+The leader samples itself after each millisecond of CPU time. Time in libraries and the kernel counts toward the calling
+component. Busy cores are the median over 0.2 s intervals and include all processes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Tasks: throughput compared with RQ and Celery, recovery from a dead worker, and the cost of a long backlog."""
+"""Tasks: throughput compared with RQ and Celery, recovery from a dead worker, and the cost of a long backlog.
+
+- Dead worker: The worker that runs a task is killed with SIGKILL while another is idle. The figure is the longest of
+  three delays until the task starts again.
+- Task backlog: On one node, with 100 and then a million queued tasks, a client repeatedly enqueues one task, claims the
+  oldest and completes it. The node is idle before each measurement. The target allows 20% for noise.
+"""
 
 from __future__ import annotations
 

@@ -2,11 +2,20 @@
 
 from pathlib import Path
 
-from tests.documents import cli_reference, command_tags, commands_table, metrics_table, python_reference, settings_table
+from tests.documents import (
+    alerts_table,
+    cli_reference,
+    command_tags,
+    commands_table,
+    metrics_table,
+    python_reference,
+    settings_table,
+)
 
 ROOT = Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / "docs/reference"
 GENERATED = {
+    "alerts.md": alerts_table,
     "cli.md": cli_reference,
     "commands.md": commands_table,
     "metrics.md": metrics_table,

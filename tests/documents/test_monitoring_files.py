@@ -24,7 +24,7 @@ def test_the_rules_pass_their_scenarios():
 def test_every_alert_is_tested_and_documented():
     """Each fires in some scenario, and has a row in the manual."""
     alerts = set(re.findall(r"alert: (\w+)", read("alerts.yml")))
-    manual = (ROOT / "docs/operations/monitoring.md").read_text(encoding="utf-8")
+    manual = (ROOT / "docs/reference/alerts.md").read_text(encoding="utf-8")
     assert alerts == set(re.findall(r'alertname="(\w+)"', read("alerts.test.yml")))
     assert alerts == set(re.findall(r"`(Raftkv\w+)`", manual))
 
