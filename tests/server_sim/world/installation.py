@@ -62,6 +62,21 @@ def install():
     _replace(data_directory.WAL_SETTINGS, data_directory.WalSettings(segment_bytes=disks.SEGMENT_BYTES))
     settings.get_type_hints = functools.cache(typing.get_type_hints)  # a fiftieth of a run otherwise
     OsDisk.fingerprint = lambda disk, path: Fingerprint(*disks.change_time_and_inode(disk.root / path))
+    _record_answers()
+
+
+def _record_answers():
+    from raftkv.raft.messages import PreVote, PreVoteResponse
+    from raftkv.raft.node import Raft
+
+    step = Raft.step
+
+    def recording(raft, message):
+        if isinstance(message, PreVote | PreVoteResponse):
+            current_process().answered.add(message.sender)
+        step(raft, message)
+
+    Raft.step = recording
 
 
 def _replace(old, new):
