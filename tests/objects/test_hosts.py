@@ -75,6 +75,27 @@ c_library.exit(0)
 
 
 @pytest.mark.long
+def test_a_store_that_is_written_to_and_left_open_after_those_handlers_lets_the_process_exit(tmp_path):
+    """The first write at a version with blob files sets an option, and a failed node leaves its store open."""
+    program = """
+import atexit, ctypes, pathlib
+from raftkv.storage.state import blob_files
+from raftkv.storage.state.rocksdb import RocksStore
+c_library = ctypes.PyDLL(None)
+c_library.on_exit(ctypes.pythonapi.Py_FinalizeEx, None)
+stores = [RocksStore(pathlib.Path("state"))]
+blob_files.allows_blob_files = lambda position_row: True
+atexit.register(lambda: stores[0].write({b"key": b"value"}))
+class Owner:
+    def __del__(self, stores=stores):
+        stores.clear()
+atexit.register(id, Owner())
+c_library.exit(0)
+"""
+    assert run(tmp_path, program).stderr == ""
+
+
+@pytest.mark.long
 def test_a_node_that_is_written_to_outlasts_a_shortage_of_descriptors(tmp_path):
     """The writes need a flush of the state, a compaction of the log, and the history."""
     program = """
@@ -116,7 +137,8 @@ def uwsgi(tmp_path):
     """The command that serves an application with a node, in two workers."""
     path = shutil.which("uwsgi_python{}{}".format(*sys.version_info)) or pytest.skip("uWSGI is not installed")
     (tmp_path / "web.py").write_text(
-        USES_LUA + "def application(request, respond):\n    respond('200 OK', [])\n    return [insert().encode()]"
+        USES_LUA + "def application(request, respond):\n    respond('200 OK', [])\n    return [insert().encode()]\n"
+        "import atexit, time\natexit.register(time.sleep, 2)  # the node's periodic work goes on meanwhile\n"
     )
     (tmp_path / "paths.py").write_text(f"import site\nfor path in {sys.path}: site.addsitedir(path)")
     return [path, "--master", "--processes", "2", "--need-app", "--import", "paths", "--module", "web"]

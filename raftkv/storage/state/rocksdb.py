@@ -159,7 +159,7 @@ class RocksStore:
         settings = settings or StoreSettings()
         self._manifest_bytes = max(MANIFEST_BYTES, _MANIFEST_BYTES_PER_FILE * _count_files(path))
         self._database = _open(path, settings, manifest_bytes=self._manifest_bytes)
-        exit_handlers.watch()
+        exit_handlers.watch(self)
         self._write_options = rocksdict.WriteOptions()
         # the type stub wrongly declares a method
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
@@ -198,7 +198,7 @@ class RocksStore:
 
     def _follow_version(self, position_row: bytes | None) -> None:
         """Begin to use blob files if the state has reached a version that has them."""
-        if blob_files.allows_blob_files(position_row):
+        if blob_files.allows_blob_files(position_row) and not exit_handlers.have_run():
             blob_files.enable_blob_files(self._database)
             self._uses_blob_files = True
 
