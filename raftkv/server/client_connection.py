@@ -9,7 +9,8 @@ Invariants:
 - Requests reach the router in arrival order. The replies of one loop iteration are written at its end. A long reply is
   encoded one chunk per iteration, so it delays only its own client.
 - Buffered input is bounded per client by the parser's limits, and for all clients by the `InputBudget`. Output is
-  bounded by backpressure and the `ReplyBudget`. At a soft limit the socket is no longer read; at a hard limit the client is disconnected.
+  bounded by backpressure and the `ReplyBudget`. At a soft limit the socket is no longer read; at a hard limit the
+  client is disconnected.
 - While a client leaves replies unread, its input is buffered but not parsed. The socket must still be read, because
   many clients send a whole pipeline before they read, and would deadlock with a node that waited for them.
 - After a protocol error or a half-close, the client gets the replies to its earlier requests, then the error if any,
@@ -80,7 +81,7 @@ IN_THE_WAY_SECONDS: Final = 10
 """The same limit while other clients wait for the memory of those replies."""
 
 SUBSCRIBER_IN_THE_WAY_SECONDS: Final = 1
-"""The same for a subscriber once the reply budget is exhausted, because nothing holds its messages back."""
+"""The same for a subscriber once the reply budget's reserve is exceeded, because nothing holds its messages back."""
 
 LINGER_SECONDS: Final = 5
 """The same limit for a connection that is being closed."""
@@ -115,6 +116,9 @@ class ConnectionState(Protocol):
     def has_delivered(self, ticket: int) -> bool:
         """Return whether the server has received the reply to the request with that number."""
 
+    def replies_sent(self) -> None:
+        """Note that every request has been answered, and the replies have left the node."""
+
 
 class _NotOpened(Struct, frozen=True):
     """The state of a socket that the router does not know."""
@@ -127,6 +131,9 @@ class _NotOpened(Struct, frozen=True):
 
     def has_delivered(self, ticket: int) -> bool:
         return False
+
+    def replies_sent(self) -> None:
+        pass
 
 
 class RequestSink(Router, Protocol):
@@ -213,6 +220,7 @@ class ClientConnection(asyncio.Protocol):
         self._replies_end = 0  # the offset in the output stream at which the newest reply to a request ends
         self._longest_push = 0  # since the subscriber last had nothing unsent
         self._progress = (-1, 0.0)  # the bytes that the client has read, and the time when that last changed
+        self._is_hung = False  # it has stalled with popped values, and that has been logged
 
     # asyncio.Protocol.
 
@@ -487,13 +495,21 @@ class ClientConnection(asyncio.Protocol):
     def _unsent_bytes(self) -> int:
         return self.output_bytes + self.transport.get_write_buffer_size()
 
+    @property
+    def _has_only_pushes(self) -> bool:
+        """Whether none of the unsent output answers a request."""
+        sent = self.written_bytes - self.transport.get_write_buffer_size()
+        return sent >= self._replies_end and not (self.encoding and self.encoding[0][1])
+
     def _report_output_level(self) -> None:
         """Notify the router when the output becomes full, and when it has drained."""
         full = self._writing_paused or bool(self.encoding) or self.output_bytes > OUTPUT_BYTES
+        budget = self._server.sink.reply_budget
         if not full:
-            self._server.sink.reply_budget.release(self.id)
+            budget.release(self.id)
         elif not self.transport.is_closing():  # every client may hold what backpressure and a short reply leave
-            self._server.sink.reply_budget.hold(self.id, self._unsent_bytes - OUTPUT_BYTES - SHORT_BYTES)
+            hold = budget.hold_in_reserve if self._has_only_pushes else budget.hold
+            hold(self.id, self._unsent_bytes - OUTPUT_BYTES - SHORT_BYTES)
         if full != self.state.output_full:
             if full:
                 self._server.sink.output_full(self.id)
@@ -638,21 +654,33 @@ class ClientConnection(asyncio.Protocol):
             self._server.client_ended(self)  # otherwise its blocking command would wait forever
         unsent = self.transport.get_write_buffer_size()
         sent = self.written_bytes - unsent
+        if not (unsent or self.output or self.owes_replies):
+            self.state.replies_sent()
         if not unsent or sent != self._progress[0]:
-            self._progress = (sent, now)
-        elif now - self._progress[1] > self._stall_limit_s and not self._server.sink.must_deliver(self.id):
-            self._server.slow_clients += 1
+            self._progress, self._is_hung = (sent, now), False
+        elif now - self._progress[1] > self._stall_limit_s:
+            self._stalled(unsent)
+
+    def _stalled(self, unsent: int) -> None:
+        """Disconnect a client that reads nothing. If that might lose popped values, let the others go on without it."""
+        server = self._server
+        if not server.sink.must_deliver(self.id):
+            server.slow_clients += 1
             self.abort("client_stalled")
+            return
+        server.sink.reply_budget.set_aside(self.id, unsent)
+        if not self._is_hung:
+            self._is_hung = True
+            server.events.warning("popped_values_unread", client=self.address, unsent_bytes=unsent)
 
     @property
     def _stall_limit_s(self) -> int:
         budget = self._server.sink.reply_budget
         if self._closing:
             return LINGER_SECONDS
-        if not budget.is_in_the_way(self.id):
-            return STALLED_SECONDS
-        has_pushes = self.written_bytes > self._replies_end
-        return SUBSCRIBER_IN_THE_WAY_SECONDS if has_pushes and budget.is_exhausted else IN_THE_WAY_SECONDS
+        if budget.overdraws_reserve(self.id):
+            return SUBSCRIBER_IN_THE_WAY_SECONDS
+        return IN_THE_WAY_SECONDS if budget.is_in_the_way(self.id) else STALLED_SECONDS
 
     # Introspection.
 

@@ -10,12 +10,19 @@ from raftkv.codec.resp import RequestParser
 from raftkv.kv.commands import transactions
 from raftkv.router.frontend.transactions import ClientTransaction
 from raftkv.router.overload import admission_queue, large_writes, quotas
+from raftkv.router.overload.reply_budget import ReplyBudget
 from raftkv.router.overload.reply_window import ReplyWindow
 from tests.codec import test_resp
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.router import test_request_failures
-from tests.router.overload import test_huge_writes, test_load_shedding, test_quotas, test_reply_window
+from tests.router.overload import (
+    test_huge_writes,
+    test_load_shedding,
+    test_quotas,
+    test_reply_budget,
+    test_reply_window,
+)
 
 
 @plant(
@@ -73,6 +80,15 @@ def a_skipped_request_does_not_abort_its_transaction(patch: pytest.MonkeyPatch) 
 def pops_ignore_the_reply_window(patch: pytest.MonkeyPatch) -> None:
     """A whole pipeline of pops is issued at once."""
     patch.setattr(ReplyWindow, "add", lambda window: None)
+
+
+@plant(
+    "reply-budget",
+    by=Checks((test_reply_budget.test_clients_that_hang_keep_nobody_waiting_while_the_reserve_has_room,)),
+)
+def hung_clients_keep_the_reply_budget(patch: pytest.MonkeyPatch) -> None:
+    """A few clients that hang with popped values keep all long reads waiting."""
+    patch.setattr(ReplyBudget, "set_aside", lambda *arguments: None)
 
 
 @plant(

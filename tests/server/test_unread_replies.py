@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from raftkv.codec.resp import RequestParser
+from raftkv.router.overload.limits import REPLY_RESERVE_FACTOR
 from raftkv.server.client_connection import IN_THE_WAY_SECONDS, OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.listeners import attach, bulk, echo, make, request
 from tests.server.sink import Sink
@@ -183,6 +184,7 @@ def test_paused_readers_hold_the_reply_budget_until_they_read_or_are_in_the_way(
         server, budget = make(sink), sink.reply_budget
         (reader, reader_wire), (stalled, stalled_wire) = pairs = [attach(server) for _ in range(2)]
         for client, wire in pairs:
+            client.try_fast_reply(b"reply", 2)
             wire.unsent = 30 << 20
             client.pause_writing()
         assert budget.is_tight
@@ -190,11 +192,49 @@ def test_paused_readers_hold_the_reply_budget_until_they_read_or_are_in_the_way(
         for now in (0, IN_THE_WAY_SECONDS + 1):
             stalled.sweep(now)
         assert stalled_wire.closing == (others_wait and not has_popped)
+        assert budget.is_tight == (not (others_wait and has_popped))
         reader_wire.unsent = 0
         reader.resume_writing()
         await asyncio.sleep(0)
         assert not budget.is_tight
         stalled.connection_lost(None)
         assert not budget.is_in_the_way(stalled.id)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_subscribers_keep_nobody_waiting_and_may_pause_until_they_exceed_the_reserve(excess):
+    async def main() -> None:
+        sink = Sink()
+        server = make(sink)
+        pairs = [attach(server) for _ in range(REPLY_RESERVE_FACTOR + excess)]
+        for client, wire in pairs:
+            server.reply(client.id, [bytes(16 << 20)], 3, False, 1)
+            server.flush()
+            wire.unsent = client.written_bytes
+            client.pause_writing()
+        assert not sink.reply_budget.is_tight
+        client, wire = pairs[0]
+        for now in (0, 2):
+            client.sweep(now)
+        assert wire.closing == bool(excess)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("unsent", "is_answered"), [(0, True), (1, True), (0, False)])
+def test_a_client_counts_as_popping_only_until_its_replies_have_left(unsent, is_answered):
+    async def main() -> None:
+        sink = Sink(None)
+        server = make(sink)
+        client, wire = attach(server)
+        client.data_received(request(b"LPOP", b"q") * 2)
+        (window := sink.connections[client.id].reply_window).add()
+        sink.release(client.id, 1 + is_answered, echo)
+        server.flush()
+        wire.unsent = unsent
+        client.sweep(0)
+        assert window.used == (unsent or not is_answered)
 
     asyncio.run(main())

@@ -47,8 +47,14 @@ READ_BYTES_PER_ITERATION: Final = 4 << 20
 BACKGROUND_READS: Final = 32
 """The clients' long reads that are started at a time. Each pins a view of the state, so the others wait."""
 
-RESUMED_READS: Final = 2
+RESUMED_READS: Final = 1
 """The reads that have waited for the reply budget and run at a time. Their replies count only once they exist."""
+
+REPLY_PARTS: Final = 8
+"""A reply need not wait if it takes at most 1/8 of what is left, so it never queues behind much longer ones."""
+
+REPLY_RESERVE_FACTOR: Final = 4
+"""The reserve for subscribers that lag and clients that hang with popped values, as a multiple of the reply budget."""
 
 SLOW_COMMANDS_PER_ITERATION: Final = 10
 """The slow local commands executed in a loop iteration. The slowest, COMMAND DOCS, takes about 1 ms."""

@@ -6,10 +6,13 @@ The server reports what each client holds. The size of a reply is known only onc
 level      held                    effect
 =========  ======================  ==================================================================================
 tight      the budget              A read with a long reply is undone, and waits (`replicated.read_execution`).
-exhausted  twice the budget        Writes that return stored values wait too. Only they and pushes can get this far.
+exhausted  twice the budget        Writes that return stored values wait too. Only they can get this far.
 =========  ======================  ==================================================================================
 
 While anything waits, the server is quicker to disconnect a client that holds part of the budget and reads nothing.
+
+Waiting does not free a subscriber's messages, nor the popped values of a client that hangs, which must not be dropped.
+They count against a *reserve* instead, so that they keep nobody waiting.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
-from raftkv.router.overload.limits import ARGUMENT_BYTES, RESERVE_PARTS, SHORT_BYTES
+from raftkv.router.overload.limits import ARGUMENT_BYTES, REPLY_PARTS, REPLY_RESERVE_FACTOR, SHORT_BYTES
 
 
 class Writer(Protocol):
@@ -35,13 +38,16 @@ class ReplyBudget:
     """The unread replies of a node's clients, which should stay below `max_bytes`."""
 
     __slots__ = (
-        "_held", "_held_bytes", "_max_bytes", "_resumed", "has_readers", "is_exhausted", "is_tight", "writers",
+        "_held", "_held_bytes", "_max_bytes", "_reserve_left_bytes", "_reserved", "_resumed", "has_readers",
+        "is_exhausted", "is_tight", "writers",
     )  # fmt: skip
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
         self._held: dict[int, int] = {}
         self._held_bytes = 0
+        self._reserved: dict[int, int] = {}
+        self._reserve_left_bytes = REPLY_RESERVE_FACTOR * max_bytes
         self.is_tight = self.is_exhausted = False
         self.has_readers = False
         """Whether reads are waiting."""
@@ -55,12 +61,25 @@ class ReplyBudget:
         No client counts for more than half, so that it cannot keep the others waiting by itself.
         """
         before, size = self._held.get(connection_id, 0), min(size, self._max_bytes // 2)
-        if size > before:
+        if size > before and connection_id not in self._reserved:
             self._held[connection_id] = size
             self._add(size - before)
 
+    def hold_in_reserve(self, connection_id: int, size: int) -> None:
+        """Charge the reserve, and no longer the budget, for what a client has unread now."""
+        self.release(connection_id)
+        if size > 0:
+            self._reserved[connection_id] = size
+            self._reserve_left_bytes -= size
+
+    def set_aside(self, connection_id: int, size: int) -> None:
+        """Move the charge of a client that hangs with `size` unread bytes to the reserve, if that has room."""
+        if connection_id in self._held and size <= self._reserve_left_bytes:
+            self.hold_in_reserve(connection_id, size)
+
     def release(self, connection_id: int) -> None:
         """End the charge of a client that has read its replies, or has gone."""
+        self._reserve_left_bytes += self._reserved.pop(connection_id, 0)
         self._add(-self._held.pop(connection_id, 0))
 
     def _add(self, size: int) -> None:
@@ -72,10 +91,14 @@ class ReplyBudget:
         """Return whether others wait for what this client holds."""
         return connection_id in self._held and (self.has_readers or self.is_exhausted)
 
+    def overdraws_reserve(self, connection_id: int) -> bool:
+        """Return whether the reserve is exceeded, and this client holds part of it."""
+        return self._reserve_left_bytes < 0 and connection_id in self._reserved
+
     @property
     def short_bytes(self) -> int:
         """The longest reply that need not wait: a share of what is left before the budget is exhausted."""
-        return max((2 * self._max_bytes - self._held_bytes) // RESERVE_PARTS, SHORT_BYTES)
+        return max((2 * self._max_bytes - self._held_bytes) // REPLY_PARTS, SHORT_BYTES)
 
     def resume_writer(self) -> bool:
         """Let the oldest waiting write go on, once the reply to the previous one has been counted.

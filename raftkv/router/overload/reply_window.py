@@ -48,7 +48,7 @@ class ReplyWindow:
         self.full = False
         """Whether no more writes may be issued until those in flight are all answered."""
         self.used = False
-        """Whether the connection has ever issued such a write."""
+        """Whether the reply to such a write may still be in the node."""
 
     def add(self) -> None:
         """Count one more write as in flight."""

@@ -4,12 +4,12 @@ import pytest
 
 from raftkv.kv.replies import Named, Pairs, SetReply
 from raftkv.router.frontend.stopping import STOPPING
-from raftkv.router.overload.limits import RESUMED_READS, SHORT_BYTES
+from raftkv.router.overload.limits import REPLY_PARTS, REPLY_RESERVE_FACTOR, RESUMED_READS
 from raftkv.router.overload.reply_budget import ReplyBudget, is_longer
 from tests.router.harness import RouterHarness
 
 BUDGET = 1 << 20
-LONG = bytes(SHORT_BYTES + 1)
+LONG = bytes(BUDGET // REPLY_PARTS + 1)
 PAUSED = (101, 102, 103, 104)
 
 
@@ -99,6 +99,43 @@ def test_writes_that_return_values_wait_once_the_budget_is_exhausted(node):
     assert node.replies == {3: [1, b"v"]}
     release(node)
     assert (node.answers(1), node.answers(2)) == ([LONG], [LONG])
+
+
+def test_a_reply_does_not_queue_behind_much_longer_ones(node):
+    node.ask([b"SET", b"medium", LONG[1:]])
+    hold(node, 2)
+    node.ask("GET long", connection=2)
+    settle(node)
+    node.ask("GET medium", connection=3)
+    settle(node)
+    assert (node.answers(2), node.answers(3)) == ([], [LONG[1:]])
+
+
+@pytest.mark.parametrize("hangs_up_first", [False, True])
+def test_a_waiting_write_does_not_happen_once_its_client_has_hung_up(node, hangs_up_first):
+    hold(node, 4)
+    node.ask("INCR count", "GETDEL short", "INCR count", connection=2)
+    if not hangs_up_first:
+        settle(node)
+    node.router.ended(2)
+    settle(node)
+    release(node)
+    node.ask("MGET count short")
+    settle(node)
+    assert (node.answers(2), node.answers(1)) == ([1], [[b"1", b"v"]])
+
+
+def test_clients_that_hang_keep_nobody_waiting_while_the_reserve_has_room():
+    budget, fitting = ReplyBudget(100), 2 * REPLY_RESERVE_FACTOR
+    for client in range(fitting + 2):
+        assert not budget.is_tight
+        budget.hold(client, 50)
+        budget.set_aside(client, 50)
+        budget.hold(client, 50)
+    assert budget.is_tight
+    budget.release(0)
+    budget.set_aside(fitting, 50)
+    assert not budget.is_tight
 
 
 def test_waiting_requests_do_not_delay_a_shutdown(node):
