@@ -10,6 +10,7 @@ a cursor is given up whenever the cluster may have lost writes.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
@@ -32,11 +33,10 @@ from raftkv.errors import (
     Uncertain,
     Undecodable,
 )
-from raftkv.events import event_logger
 from raftkv.objects import key_locks
 from raftkv.objects.base import AwaitableClient, Replicated, to_integer
 from raftkv.objects.dict_feed import RENEW_SECONDS
-from raftkv.objects.dict_items import DictValues
+from raftkv.objects.dict_items import DictValues, with_bulk_advice
 from raftkv.objects.dict_keys import to_key
 from raftkv.objects.dict_labels import Labels
 from raftkv.objects.dict_scan import PAGE_ITEMS
@@ -46,8 +46,6 @@ Value = TypeVar("Value")
 _Result = TypeVar("_Result")
 
 _MAX_GAPS: Final = 3
-
-_events: Final = event_logger()
 
 
 @dataclass(slots=True)
@@ -71,16 +69,18 @@ class _State:
 class IndexOperations(Generic[Value]):
     """The methods of the blocking and the asyncio index."""
 
-    def __init__(self, owner: Replicated, json: DictValues[Value], function: Callable[[Value], Hashable]) -> None:
+    def __init__(
+        self, owner: Replicated, json: DictValues[Value], function: Callable[[Value], Hashable], skips: bool
+    ) -> None:
         refuse_in_view(owner._where, "index()")
         check_callback("function", function)
-        self._owner, self._json, self._function = owner, json, function
+        self._owner, self._json, self._function, self._skips = owner, json, function, skips
         self._idle: list[_State] = []
         """The state, unless a query has it. So a forked child or another event loop never shares one in use."""
         self._steps = 0
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self._owner, self._json, self._function)
+        return type(self), (self._owner, self._json, self._function, self._skips)
 
     @operation
     async def find(self, label: Hashable, /, *, consistent: bool = False) -> dict[Any, Value]:
@@ -104,9 +104,9 @@ class IndexOperations(Generic[Value]):
         return await self._items(lambda labels: islice(labels.between(start, stop), most), consistent)
 
     @operation
-    async def counts(self, *, consistent: bool = False) -> dict[Any, int]:
-        """Return the number of items for each label that has any. See `find` for `consistent`."""
-        return await self._query(Labels.counts, consistent)
+    async def counts(self, *, consistent: bool = False) -> Counter[Any]:
+        """Return the number of items for each label. See `find` for `consistent`."""
+        return Counter(await self._query(Labels.counts, consistent))
 
     async def _items(self, select: Callable[[Labels], Iterable[bytes]], consistent: bool) -> dict[Any, Value]:
         wanted = await self._query(lambda labels: [(one, labels.of_field[one]) for one in select(labels)], consistent)
@@ -219,7 +219,7 @@ class IndexOperations(Generic[Value]):
             await asyncio.tasks.sleep(0)
 
     def _apply(self, state: _State, items: Iterable[tuple[bytes, bytes | None]]) -> None:
-        json, labels, skipped = self._json, [], []
+        json, labels = self._json, []
         for name, stored in items:
             label = None
             if stored is not None:
@@ -227,12 +227,11 @@ class IndexOperations(Generic[Value]):
                     json.key(name, stored)
                     value = json.peek(stored, name)
                 except Undecodable as error:
-                    skipped.append(error)
+                    if not self._skips:
+                        raise with_bulk_advice(error) from error.__cause__
                 else:
                     label = self._label(name, value)
             labels.append((name, label))
-        if skipped:
-            _events.warning("items_not_indexed", dict=self._owner.name, items=len(skipped), reason=str(skipped[0]))
         state.is_torn = True
         for name, label in labels:
             state.labels.put(name, label)

@@ -11,8 +11,14 @@ from raftkv.objects.dict_keys import to_key
 from raftkv.objects.values.json_values import FULL_DATA, JsonValues, Value
 
 _BULK_ADVICE: Final = (
-    "undecodable() lists such items, and skip_undecodable=True leaves them out of copy(), items(), scan() and at()"
+    "undecodable() lists such items, and skip_undecodable=True leaves them out of copy(), items(), scan(), at() "
+    "and index()"
 )
+
+
+def with_bulk_advice(error: Undecodable) -> Undecodable:
+    """Return the error of one item as that of a read of many."""
+    return Undecodable(f"{error}. {_BULK_ADVICE}", error.stored, error.key)
 
 
 class DictValues(JsonValues[Value]):
@@ -37,7 +43,7 @@ class DictValues(JsonValues[Value]):
                 items[key] = self.read(field, stored)
             except Undecodable as error:
                 if not skip:
-                    raise Undecodable(f"{error}. {_BULK_ADVICE}", stored, error.key) from error.__cause__
+                    raise with_bulk_advice(error) from error.__cause__
         return items
 
     def peek_all(self, fields: Mapping[bytes, bytes]) -> tuple[dict[Any, Value], dict[Any, bytes]]:

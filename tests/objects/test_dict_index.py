@@ -137,15 +137,24 @@ def test_only_a_range_needs_labels_that_have_an_order(items, odd, was_sorted):
     assert [*index.range()] == ["a", "b"]
 
 
-def test_an_undecodable_item_is_left_out_with_a_warning(node, items, caplog):
-    index = ReplicatedDict(node, items.name, int).index(same)
-    items.update(good=1, culprit=1)
-    assert index.counts() == {1: 2}
-    items["culprit"] = "text"
-    node.client.hset(items.name, b"\xfe", "1")
-    assert (index.counts(), index.find(1)) == ({1: 1}, {"good": 1})
-    assert "items_not_indexed" in caplog.text
-    assert "'culprit'" in caplog.text
+@pytest.mark.parametrize(("field", "stored"), [("culprit", '"text"'), (b"culprit\xfe", "1")])
+def test_an_undecodable_item_fails_each_query_until_it_is_repaired_or_skipped(node, items, field, stored):
+    typed = ReplicatedDict(node, items.name, int)
+    index, skipping = typed.index(same), typed.index(same, skip_undecodable=True)
+    items.update(good=1)
+    assert index.counts() == skipping.counts() == {1: 1}
+    node.client.hset(items.name, field, stored)
+    for query in (index.counts, index.range, lambda: index.find(1), typed.index(same).counts):
+        with pytest.raises(raftkv.Undecodable, match="skip_undecodable") as raised:
+            query()
+        assert raised.value.key.startswith("culprit")
+    assert (skipping.counts(), skipping.find(1)) == ({1: 1}, {"good": 1})
+    node.client.hdel(items.name, field)
+    assert index.counts() == {1: 1}
+
+
+def test_a_label_without_items_has_the_count_0(items):
+    assert items.index(same).counts()["absent"] == 0
 
 
 def test_bad_arguments_are_refused(client, items):
