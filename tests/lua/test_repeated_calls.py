@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from raftkv.kv.acl.changes import SetUser
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig, command
 
@@ -11,6 +12,16 @@ def test_a_call_is_checked_again_for_other_permissions():
     allowed = command("EVAL", source, 0)
     replies = Rig(shared_process()).run(allowed, replace(allowed, user=b"gone"), allowed, command("EVAL_RO", source, 0))
     assert [reply if type(reply) is int else reply.code for reply in replies] == [1, "ERR", 2, "ERR"]
+
+
+def test_a_repeated_enqueue_is_checked_against_the_present_parents():
+    rig = Rig(shared_process())
+    rig.run(SetUser(b"app", (b"on", b"~own", b"+@all")))
+    source = """return redis.call('raftkv.task.enqueue', 'child', 'own', 'f', '', 'AFTER', '["parent"]')"""
+    enqueue = replace(command("EVAL", source, 0), user=b"app")
+    first, _, second = rig.run(enqueue, command("RAFTKV.TASK.ENQUEUE", "parent", "secret", "f", ""), enqueue)
+    assert first == 1
+    assert getattr(second, "code", None) == "ERR"
 
 
 def test_a_repeated_call_uses_the_selected_database():

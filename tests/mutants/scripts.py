@@ -103,13 +103,22 @@ def reads_ignore_a_delayed_expiry(patch):
 @plant("script-permissions", by=Checks((test_leader.test_each_call_is_checked_against_the_user,)))
 def calls_are_not_checked(patch):
     """A script may do what its user may not."""
-    patch.setattr(dry_run, "denial", lambda user, request: None)
+    patch.setattr(dry_run, "denial", lambda user, request, owners: None)
 
 
 @plant("script-permissions", by=Checks((test_repeated_calls.test_a_call_is_checked_again_for_other_permissions,)))
 def a_script_inherits_the_permissions_of_the_one_before(patch):
     """The calls that one user was allowed are not checked for the next."""
     patch.setattr(dry_run._Caller, "matches", lambda caller, user, read_only: caller.user is not None)
+
+
+@plant(
+    "script-permissions",
+    by=Checks((test_repeated_calls.test_a_repeated_enqueue_is_checked_against_the_present_parents,)),
+)
+def a_script_knows_no_parents(patch):
+    """A script may wait for a task in a queue that its user may not read."""
+    patch.setattr(dry_run.StoredOwners, "queue_of", lambda owners, task_id, fence: None)
 
 
 def _hash_without(patch, **ignored):

@@ -127,3 +127,20 @@ def test_invalid_options_are_refused_before_anything_is_sent():
             task.options(**options)
     with pytest.raises(raftkv.InvalidRequest):
         task.options(after=["\ud800"])
+
+
+def test_a_transaction_with_views_needs_only_the_queues_of_the_parents(cluster, tasks, step):
+    cluster.client.execute("ACL", "SETUSER", "shop", "on", ">pw", "~default", "~orders", "+@all")
+    own, foreign = step.enqueue("own"), step.options(queue="secret").enqueue("foreign")
+    with raftkv.connect(cluster.url, username="shop", password="pw") as client:
+        orders = raftkv.ReplicatedDict(client, "orders")
+
+        def order(t, parent):
+            orders.using(t)["count"] = orders.using(t).get("count", 0) + 1
+            first = step.options(transaction=t).enqueue("first")
+            return step.options(transaction=t, after=[parent, first]).enqueue("child")
+
+        assert client.transact(lambda t: order(t, own)).info().waiting_for == 2
+        with pytest.raises(raftkv.ReplyError, match="NOPERM"):
+            client.transact(lambda t: order(t, foreign))
+        assert orders["count"] == 1

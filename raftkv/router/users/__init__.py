@@ -8,7 +8,6 @@
     guard.py        checks each request of a restricted connection
     long_checks.py  checks a request with very many keys off the event loop
     open_reads.py   checks the reads in flight again when their user changes
-    owners.py       looks up the tasks and leases that a request names
     audit.py        ACL LOG, and the events for failed logins and admin commands
     commands.py     AUTH and ACL
     proposals.py    replicates the node's password file and its offline reset

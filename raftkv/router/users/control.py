@@ -18,6 +18,7 @@ from typing import Final, Protocol
 
 from raftkv.codec.peer_messages import UsersRevision
 from raftkv.kv.acl.check import Denial, denial, may_subscribe
+from raftkv.kv.acl.owners import StoredOwners
 from raftkv.kv.acl.users import DEFAULT, OPEN_DEFAULT, OWNER, User, password_hash
 from raftkv.kv.replies import CommandError, Failure, fail
 from raftkv.raft.types import NodeId
@@ -29,7 +30,6 @@ from raftkv.router.users.audit import Audit
 from raftkv.router.users.directory import KnownUsers, UserDirectory
 from raftkv.router.users.long_checks import MAX_INLINE_STEPS, checked_in_background, steps_to_check
 from raftkv.router.users.open_reads import check_again
-from raftkv.router.users.owners import StoredOwners
 from raftkv.router.users.proposals import Proposals
 
 CATCH_UP_MS: Final = 1_000

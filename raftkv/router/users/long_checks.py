@@ -15,6 +15,7 @@ from typing import Any, Final, cast
 from msgspec import structs
 
 from raftkv.kv.acl.check import Denial, denial
+from raftkv.kv.acl.owners import StoredOwners
 from raftkv.kv.acl.users import User
 from raftkv.kv.command import Read
 from raftkv.kv.keyspace import Keyspace
@@ -22,7 +23,6 @@ from raftkv.kv.replies import Failure, Reply
 from raftkv.router.connection import Connection
 from raftkv.router.interfaces import ReplicaInterface
 from raftkv.router.long_requests import LongRequest
-from raftkv.router.users.owners import StoredOwners
 
 MAX_INLINE_STEPS: Final = 20_000
 """The most that a check may take on the event loop. A step matches one short key against one pattern: a microsecond."""
