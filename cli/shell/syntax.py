@@ -329,8 +329,8 @@ RAFTKV.TASK.BTAKE timeout_ms lease count profile
 RAFTKV.TASK.HELD lease after_fence
 RAFTKV.TASK.COMPLETE id fence result [numargs command [arg ...] ...]
 RAFTKV.TASK.FAIL id fence error [CRASHED | FINAL | DELAY ms]
-RAFTKV.TASK.POSTPONE id fence reason
-RAFTKV.TASK.RELEASE id fence
+RAFTKV.TASK.POSTPONE id fence reason [UNSTARTED]
+RAFTKV.TASK.RELEASE id fence [UNSTARTED]
 RAFTKV.TASK.CHECK id fence
 RAFTKV.STATUS
 RAFTKV.TRANSFER [node]

@@ -364,6 +364,12 @@ def a_freed_slot_admits_nobody(patch):
     patch.setitem(expiry._TIMERS, task_limits.TIMER, task_limits.period_ended)
 
 
+@plant("task-rate", by=Checks((partial(test_task_limits.test_the_slot_of_an_unstarted_task_is_freed_once, 1300),)))
+def a_late_return_frees_a_second_slot(patch):
+    """The timer has freed the slot of that claim already."""
+    patch.setattr(timers, "is_set", lambda *arguments: True)
+
+
 @plant(
     "task-priority",
     by=Checks((test_task_limits.test_an_urgent_task_takes_the_slot_of_the_queued_task_that_would_start_last,)),

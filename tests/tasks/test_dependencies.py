@@ -129,6 +129,20 @@ def test_invalid_options_are_refused_before_anything_is_sent():
         task.options(after=["\ud800"])
 
 
+def test_a_task_that_the_old_code_postpones_keeps_its_allowance(cluster, tasks):
+    new = raftkv.Tasks(cluster.client)
+
+    @tasks.task(name="export")
+    def old_export() -> None: ...
+
+    @new.task(limit=1, per=86_400)
+    def export(user: str) -> None: ...
+
+    export.enqueue("ada")
+    assert cluster.run_tasks(tasks, check=False)[0].outcome == "postponed"
+    assert [each.outcome for each in cluster.run_tasks(new, over=60)] == ["done"]
+
+
 def test_a_transaction_with_views_needs_only_the_queues_of_the_parents(cluster, tasks, step):
     cluster.client.execute("ACL", "SETUSER", "shop", "on", ">pw", "~default", "~orders", "+@all")
     own, foreign = step.enqueue("own"), step.options(queue="secret").enqueue("foreign")
@@ -144,3 +158,11 @@ def test_a_transaction_with_views_needs_only_the_queues_of_the_parents(cluster, 
         with pytest.raises(raftkv.ReplyError, match="NOPERM"):
             client.transact(lambda t: order(t, foreign))
         assert orders["count"] == 1
+
+
+def test_a_task_is_postponed_in_a_cluster_that_knows_no_rates():
+    with Cluster(1, max_machine_version=8) as cluster:
+        old, new = raftkv.Tasks(cluster.client), raftkv.Tasks(cluster.client)
+        old.task(name="export")(lambda: None)
+        new.task(name="export")(lambda user: None).enqueue("ada")
+        assert cluster.run_tasks(old, check=False)[0].outcome == "postponed"

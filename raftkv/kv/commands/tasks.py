@@ -22,6 +22,7 @@ For workers::
     RAFTKV.TASK.FAIL id fence error [CRASHED | FINAL | DELAY ms]             the new state
     RAFTKV.TASK.RELEASE id fence                 OK; the task is queued again and the attempt does not count
     RAFTKV.TASK.POSTPONE id fence reason         OK; the same, but after a pause, and `reason` becomes its error
+        UNSTARTED after either: the attempt has not begun, so its claim does not count towards PER
     RAFTKV.TASK.CHECK id fence                   OK, or TASKLOST, which aborts the transaction around it
 
 An attempt is [id, fence, queue, name, arguments, attempt number, timeout_ms]. A claim takes only tasks with the given
@@ -220,6 +221,22 @@ class ReleaseTask(Write, frozen=True, array_like=True, gc=False, tag=336):
         return OK
 
 
+class ReturnUnstartedTask(Write, frozen=True, array_like=True, gc=False, tag=911):
+    """RAFTKV.TASK.RELEASE with UNSTARTED, or POSTPONE if it has a `reason`."""
+
+    since_version: ClassVar[int] = 9
+    grows = False
+
+    id: Name
+    fence: Natural
+    reason: bytes | None = None
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(TASK_STEPS)
+        tasks.return_unstarted(changes, self.id, tasks.running(changes, self.id, self.fence), self.reason)
+        return OK
+
+
 class CheckTask(Read, frozen=True, array_like=True, gc=False, tag=337):
     """RAFTKV.TASK.CHECK."""
 
@@ -408,13 +425,13 @@ def queue_of_attempt(query: KeyQuery) -> list[Keys]:
     return queue_of_task(query, parse_integer(query.request[2]))
 
 
+def _parse_release(args: Sequence[bytes]) -> Command:
+    kind = ReturnUnstartedTask if options(args[3:], flags=(b"UNSTARTED",)) else ReleaseTask
+    return kind(*parse_attempt(args))
+
+
 FAMILY.declare(
-    "raftkv.task.release",
-    3,
-    "write fast",
-    lambda args: ReleaseTask(*parse_attempt(args)),
-    "Give a claimed task back",
-    find_keys=queue_of_attempt,
+    "raftkv.task.release", -3, "write fast", _parse_release, "Give a claimed task back", find_keys=queue_of_attempt
 )
 FAMILY.declare(
     "raftkv.task.check",
@@ -513,12 +530,13 @@ FAMILY.declare(
 
 
 def _parse_postpone(args: Sequence[bytes]) -> Command:
-    return PostponeTask(*parse_attempt(args), args[3][: tasks.MAX_ERROR_BYTES])
+    kind = ReturnUnstartedTask if options(args[4:], flags=(b"UNSTARTED",)) else PostponeTask
+    return kind(*parse_attempt(args), args[3][: tasks.MAX_ERROR_BYTES])
 
 
 FAMILY.declare(
     "raftkv.task.postpone",
-    4,
+    -4,
     "write fast",
     _parse_postpone,
     "Give a claimed task back, to be queued after a pause",

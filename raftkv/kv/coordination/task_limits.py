@@ -6,7 +6,7 @@ which is the name of a queue, so applications that share a cluster cannot use up
 may count in that scope.
 
 From machine version 9, a task that is only queued gives up its slot to one of a higher rank. A task with a period
-leaves its slot taken for that long after each claim, whenever the attempt ends.
+leaves its slot taken for that long after each claim, whenever the attempt ends, unless it was never started.
 
 Each namespace has its own slots. A task of the shared namespace may belong to any database, so it counts in all of them.
 """
@@ -69,8 +69,17 @@ def take(changes: Changes, namespace: Namespace, limit: Limit, difference: int) 
 def take_for(changes: Changes, namespace: Namespace, limit: Limit, per_ms: int, fence: int) -> None:
     """Take a slot for the attempt `fence`, until `per_ms` have passed."""
     take(changes, namespace, limit, 1)
-    name = b"%b%b%c%b%b" % (namespace.code, u64(fence), len(limit.scope), limit.scope, limit.key)
-    timers.schedule(changes, Clock.LOG, changes.clock_ms + per_ms, TIMER, name)
+    timers.schedule(changes, Clock.LOG, changes.clock_ms + per_ms, TIMER, _timer_name(namespace, limit, fence))
+
+
+def free_early(changes: Changes, namespace: Namespace, limit: Limit, due_ms: int, fence: int) -> None:
+    """Free the slot that the attempt `fence` has taken until `due_ms`, unless its timer has done so."""
+    if timers.is_set(changes, Clock.LOG, due_ms, TIMER, name := _timer_name(namespace, limit, fence)):
+        period_ended(changes, due_ms, name)
+
+
+def _timer_name(namespace: Namespace, limit: Limit, fence: int) -> bytes:
+    return b"%b%b%c%b%b" % (namespace.code, u64(fence), len(limit.scope), limit.scope, limit.key)
 
 
 def period_ended(changes: Changes, due_ms: int, name: bytes) -> tuple[Namespace, Limit]:

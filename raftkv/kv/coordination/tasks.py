@@ -455,6 +455,16 @@ def postpone(changes: Changes, task_id: bytes, task: Task, reason: bytes) -> Non
     _schedule(changes, task_id, task, changes.clock_ms + delay_ms)
 
 
+def return_unstarted(changes: Changes, task_id: bytes, task: Task, reason: bytes | None) -> None:
+    """Release a task whose function was not called, or with a `reason` postpone it. Its claim counts towards no rate."""
+    if task.limit and task.per_ms:
+        task_limits.free_early(changes, task.namespace, task.limit, task.changed_ms + task.per_ms, task.place)
+    if reason is None:
+        release(changes, task_id, task)
+    else:
+        postpone(changes, task_id, task, reason)
+
+
 def delete(changes: Changes, task_id: bytes, state: State) -> bool:
     """Forget a task now, if it is in `state`. Returns whether it was.
 

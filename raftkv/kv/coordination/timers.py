@@ -126,6 +126,11 @@ def cancel(changes: Changes, clock: Clock, due_ms: int, kind: bytes, name: bytes
     changes.put_ordered(TIMERS + clock.value + u64(due_ms) + kind + name, None)
 
 
+def is_set(keys: Keyspace, clock: Clock, due_ms: int, kind: bytes, name: bytes) -> bool:
+    """Whether the timer is set, and has not been handled yet."""
+    return keys.row(TIMERS + clock.value + u64(due_ms) + kind + name) is not None
+
+
 def postpone(changes: Changes, old_ms: int, due_ms: int, kind: bytes, name: bytes) -> None:
     """Move a timer on the lease clock from `old_ms` to `due_ms`, which is not earlier. `Clocks` stays as it is."""
     changes.put_row(_LEASE_TIMERS + u64(old_ms) + kind + name, None)

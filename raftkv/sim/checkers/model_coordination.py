@@ -13,14 +13,14 @@ those when they learn them, which is before they can use them.
 - An attempt commits only while its lease lives, with all its writes or none, and a task commits once.
 - From machine version 9, a task belongs to its database. Earlier ones are seen by all.
 - No more limited tasks of a database run than their limit, which is the same for all of them.
-- No more tasks with a period are claimed within it than their limit. They too share one limit in each database.
+- No more tasks with a period are claimed within it than their limit, apart from those that are returned unstarted.
+  They too share one limit in each database.
 - A task is claimed only after its parents have finished, and never if one is unknown, or has failed and it minds that.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
 """
 
 from __future__ import annotations
 
-from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -42,7 +42,14 @@ from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.task_completion import CompleteTask
 from raftkv.kv.commands.task_enqueue import EnqueueTask
 from raftkv.kv.commands.task_profiles import BlockingTake, ServeTasks
-from raftkv.kv.commands.tasks import BlockingClaim, FailTask, FailTaskWithDelay, HeldTasks, PostponeTask
+from raftkv.kv.commands.tasks import (
+    BlockingClaim,
+    FailTask,
+    FailTaskWithDelay,
+    HeldTasks,
+    PostponeTask,
+    ReturnUnstartedTask,
+)
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.fingerprint import READ_CONFLICT, fingerprint
@@ -187,8 +194,8 @@ class CoordinationModel:
         """By lock, all requests that were ever made, in order."""
         self._last_claims: dict[int, tuple[int, int]] = {}
         """By lease, the index and the time of its last claim."""
-        self._starts_ms: dict[int, list[int]] = {}
-        """By database, when the tasks with a period were claimed."""
+        self._starts_ms: dict[int | None, dict[int, int]] = {}
+        """By database and fence, when the tasks with a period were claimed."""
         self._expected: dict[tuple[bytes, int], _Expected] = {}
         self._index = self._term = self._served_ms = self._clock_ms = 0
         self._rules = RULES[FIRST_VERSION]
@@ -259,7 +266,7 @@ class CoordinationModel:
                 return _Expected("schedules", 0)
             case EnqueueTask():
                 return _Expected("task database", self._enqueue(command, database))
-            case CompleteTask() | FailTask() | FailTaskWithDelay() | PostponeTask():
+            case CompleteTask() | FailTask() | FailTaskWithDelay() | PostponeTask() | ReturnUnstartedTask():
                 return self._end_attempt(command, others)
             case CompactChanges():
                 return _Expected("watches", self._compact(command))
@@ -405,7 +412,7 @@ class CoordinationModel:
         return fingerprint(reply) != member.expected
 
     def _end_attempt(
-        self, command: CompleteTask | FailTask | FailTaskWithDelay | PostponeTask, others: Apply
+        self, command: CompleteTask | FailTask | FailTaskWithDelay | PostponeTask | ReturnUnstartedTask, others: Apply
     ) -> _Expected:
         """The expected reply is whether the task is done, unless the fence is stale."""
         [task] = [
@@ -425,7 +432,9 @@ class CoordinationModel:
         if len(running) > task.limit > 0 and not task.per_ms:
             raise Violation("task limit", f"too many limited tasks run at entry {self._index}: {running}")
         task.attempts[command.fence] = 0
-        if isinstance(command, PostponeTask):
+        if isinstance(command, ReturnUnstartedTask):
+            self._starts_ms.get(task.database, {}).pop(command.fence, None)
+        if isinstance(command, PostponeTask | ReturnUnstartedTask):
             return _Expected("stale fence", OK)
         if not isinstance(command, CompleteTask):
             return _Expected("stale fence", False)
@@ -499,13 +508,14 @@ class CoordinationModel:
         if task.attempts.setdefault(fence, lease_id) != lease_id:
             raise Violation("stale fence", f"fence {fence} of {task_id!r} is given out again")
 
-    def check_start(self, task_id: bytes, lease_id: int, database: int) -> None:
+    def check_start(self, task_id: bytes, fence: int, lease_id: int, database: int) -> None:
         """Check that the last claim of the lease was allowed to start the task."""
         task, (index, clock_ms) = self.task(task_id, database), self._last_claims[lease_id]
         if task.fails or not all(parent.has_finished(index) for parent in task.parents):
             raise Violation("task parents", f"entry {index} starts {task_id!r}, whose parents are {task.parents}")
         if task.per_ms:
-            insort(starts_ms := self._starts_ms.setdefault(database, []), clock_ms)
+            self._starts_ms.setdefault(database, {})[fence] = clock_ms
+            starts_ms = sorted(self._starts_ms[database].values())
             spans_ms = [last - first for first, last in zip(starts_ms, starts_ms[task.limit :], strict=False)]
             if spans_ms and min(spans_ms) < task.per_ms:
                 raise Violation("task rate", f"tasks with a period of {task.per_ms} ms started at {starts_ms}")

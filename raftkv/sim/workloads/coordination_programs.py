@@ -353,7 +353,7 @@ class Programs:
             for task_id, fence, _, _, arguments, *_ in reply:
                 self._model.claimed(task_id, arguments, fence, lease, database)
                 if not uncertain:
-                    self._model.check_start(task_id, lease, database)
+                    self._model.check_start(task_id, fence, lease, database)
             for task_id, fence, *_ in reply:
                 first = min(self._model.task(task_id, database).attempts)
                 if first < fence and self._rng.random() < 0.3:  # a report of an earlier attempt arrives late
@@ -371,6 +371,8 @@ class Programs:
     def _outcome(self, attempt: list[bytes], lease: int, database: int, *guards: list[bytes]) -> list[bytes]:
         """Draw how an attempt ends. Whenever it commits, it raises the counter."""
         choice = self._rng.random()
+        if 0.1 <= choice < 0.2 and self._model.task(attempt[0], database).per_ms:
+            return [b"RAFTKV.TASK.RELEASE", *attempt, b"UNSTARTED"]
         if choice < 0.02:
             return [b"RAFTKV.TASK.POSTPONE", *attempt, b"reason"]
         if choice < 0.1:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftkv.kv.replies import OK
 from tests.kv.coordination.steps import claim, enqueue, serve, state_of, task_rows
 from tests.kv.driver import Driver
 
@@ -104,3 +105,29 @@ def test_a_task_that_is_cancelled_before_its_claim_uses_no_allowance():
         enqueue(driver, task_id, "LIMIT 1 PER 1000")
     driver.run("RAFTKV.TASK.CANCEL a")
     assert [*claim(driver)] == ["b"]
+
+
+@pytest.mark.parametrize("request_form", ["RELEASE a {}", "POSTPONE a {} why"])
+@pytest.mark.parametrize("is_unstarted", [False, True])
+def test_a_task_that_is_given_back_uses_its_allowance_unless_it_is_unstarted(request_form, is_unstarted):
+    driver = with_leases()
+    enqueue(driver, "a", "LIMIT 1 PER 5000")
+    request = request_form.format(claim(driver)["a"])
+    serve(driver, 300)
+    assert driver.run(f"RAFTKV.TASK.{request}{' UNSTARTED' * is_unstarted}") == OK
+    serve(driver, 500)
+    assert [*claim(driver)] == ["a"] * is_unstarted
+
+
+@pytest.mark.parametrize("held_ms", [300, 1300])
+def test_the_slot_of_an_unstarted_task_is_freed_once(held_ms):
+    """Whether it is returned within its period or after that."""
+    driver = with_leases()
+    for task_id in "abc":
+        enqueue(driver, task_id, "LIMIT 1 PER 1000")
+    fence = claim(driver)["a"]
+    serve(driver, held_ms)
+    driver.run(f"RAFTKV.TASK.RELEASE a {fence} UNSTARTED")
+    for wait_ms, expected in [(0, ["a"]), (999, []), (1, ["b"])]:
+        serve(driver, wait_ms)
+        assert [*claim(driver)] == expected
