@@ -7,15 +7,22 @@ from tests.lua.inline import shared_process
 from tests.lua.rig import Rig, command
 
 
+def started_rig():
+    """Starting the Lua process may take so long that the later scripts of that batch are deferred."""
+    rig = Rig(shared_process())
+    rig.eval("return 1")
+    return rig
+
+
 def test_a_call_is_checked_again_for_other_permissions():
     source = "return redis.call('incr', 'n')"
     allowed = command("EVAL", source, 0)
-    replies = Rig(shared_process()).run(allowed, replace(allowed, user=b"gone"), allowed, command("EVAL_RO", source, 0))
+    replies = started_rig().run(allowed, replace(allowed, user=b"gone"), allowed, command("EVAL_RO", source, 0))
     assert [reply if type(reply) is int else reply.code for reply in replies] == [1, "ERR", 2, "ERR"]
 
 
 def test_a_repeated_enqueue_is_checked_against_the_present_parents():
-    rig = Rig(shared_process())
+    rig = started_rig()
     rig.run(SetUser(b"app", (b"on", b"~own", b"+@all")))
     source = """return redis.call('raftkv.task.enqueue', 'child', 'own', 'f', '', 'AFTER', '["parent"]')"""
     enqueue = replace(command("EVAL", source, 0), user=b"app")
