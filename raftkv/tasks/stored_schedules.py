@@ -64,7 +64,10 @@ def _enqueue(task_id: str, schedule: Definition, due_s: float) -> AnyCommand:
 
 
 def schedule_id(queue: str, name: str) -> str:
-    """Return the id of the schedule `name` of the application with the default queue `queue`."""
+    """Return the id of the schedule `name` of the application with the default queue `queue`.
+
+    A node reads the queue from it, to check the permission to remove an unknown schedule.
+    """
     prefix = f"{SCHEDULE_TASK}:{quote(queue, safe='')}:"
     if len(prefix) + len(encode(check_name(name, "the schedule's name"))) > MAX_NAME_BYTES:
         raise InvalidSettings(f"the schedule's id {prefix + name!r} exceeds {MAX_NAME_BYTES} bytes; use a shorter name")

@@ -104,3 +104,15 @@ def test_a_user_who_has_only_the_queue_makes_and_removes_a_schedule(cluster):
         worker, _, calls = application(cluster.client)
         cluster.run_tasks(worker, over=HOUR)
         assert (calls, tasks.unschedule("a")) == ([("ada", 0)], True)
+
+
+def test_a_restricted_user_may_remove_a_missing_schedule_but_no_foreign_one(cluster):
+    cluster.client.execute("ACL", "SETUSER", "shop", "on", ">a-long-password", "+@all", "~shop:*")
+    owner, report, _ = application(cluster.client, queue="shop:é")
+    owner.schedule("foreign", "@daily", report.options(queue="secret"), args=["ada"])
+    with raftkv.connect(cluster.url, username="shop", password="a-long-password") as client:
+        assert raftkv.Tasks(client, queue="shop:é").unschedule("missing") is False
+        for queue, name in [("shop:é", "foreign"), ("other", "missing")]:
+            with pytest.raises(raftkv.ReplyError, match="NOPERM"):
+                raftkv.Tasks(client, queue=queue).unschedule(name)
+    assert owner.unschedule("foreign")

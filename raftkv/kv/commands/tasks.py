@@ -38,6 +38,7 @@ is defined in `task_completion`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from itertools import islice
 from typing import Annotated, ClassVar, Final, Literal
@@ -425,6 +426,19 @@ def queue_of_attempt(query: KeyQuery) -> list[Keys]:
     return queue_of_task(query, parse_integer(query.request[2]))
 
 
+_SCHEDULE_ID: Final = re.compile(rb"raftkv\.schedule:([^:]{1,200}):")
+"""The start of the id of a stored schedule. It has the default queue of its application, percent-encoded."""
+_ESCAPE: Final = re.compile(rb"%([0-9A-F]{2})")
+
+
+def _queue_of_removed(query: KeyQuery) -> list[Keys]:
+    """As `queue_of_task`, but an unknown schedule needs only the queue in its id, so that a removal can be repeated."""
+    if query.owners is None or not (found := _SCHEDULE_ID.match(query.request[1])):
+        return queue_of_task(query)
+    named = _ESCAPE.sub(lambda escape: bytes([int(escape[1], 16)]), found[1])
+    return [Keys(query.owners.queue_of(query.request[1], None) or named, query.access)]
+
+
 def _parse_release(args: Sequence[bytes]) -> Command:
     kind = ReturnUnstartedTask if options(args[3:], flags=(b"UNSTARTED",)) else ReleaseTask
     return kind(*parse_attempt(args))
@@ -448,7 +462,7 @@ FAMILY.declare(
     lambda args: CancelTask(parse_name(args[1])),
     "Cancel a task",
     key_flags="RW update",
-    find_keys=queue_of_task,
+    find_keys=_queue_of_removed,
 )
 FAMILY.declare(
     "raftkv.task.retry",
@@ -558,7 +572,7 @@ FAMILY.declare(
     _parse_delete,
     "Delete a task if it is in a given state",
     key_flags="RW update",
-    find_keys=queue_of_task,
+    find_keys=_queue_of_removed,
 )
 
 
