@@ -23,10 +23,12 @@ FoundingId = Annotated[bytes, Meta(max_length=64)]
 
 
 class Origin(Struct, frozen=True, array_like=True):
-    """Where some data comes from. Either field is empty if it is not known, and both are for an empty node."""
+    """Where some data comes from. A field is empty if it is not known, and all are for an empty node."""
 
     founding: FoundingId = b""
     incarnations: Annotated[tuple[Incarnation, ...], Meta(max_length=MAX_INCARNATIONS)] = ()
+    voters: Annotated[int, Meta(ge=0)] = 0
+    """How many of the first `incarnations` are those of voters."""
 
     def is_tied_to(self, other: Origin) -> bool:
         """Return whether there is evidence that both come from one founding."""
@@ -44,9 +46,11 @@ UNKNOWN_ORIGIN: Final = Origin()
 
 
 def origin_of(founding: bytes, configuration: Configuration) -> Origin:
-    """Return the origin of data with this founding id and configuration. Voters come first if not all members fit."""
-    members = sorted(configuration.members, key=lambda member: member.id not in configuration.voters)
-    return Origin(founding, tuple(member.incarnation for member in members if member.incarnation)[:MAX_INCARNATIONS])
+    """Return the origin of data with this founding id and configuration."""
+    known = (member for member in configuration.members if member.incarnation)
+    members = sorted(known, key=lambda member: member.id not in configuration.voters)[:MAX_INCARNATIONS]
+    voters = sum(member.id in configuration.voters for member in members)
+    return Origin(founding, tuple(member.incarnation for member in members), voters)
 
 
 def claimed_origin(founding: bytes, configuration: Configuration, incarnation: Incarnation) -> Origin:

@@ -41,6 +41,8 @@ def test_which_peers_keep_a_restored_node_from_serving():
         (OWN, ASKING, [peer()], False),
         (OWN, ASKING, [peer(origin=Origin(), has_leader=None), peer("n3", origin=Origin())], False),
         (OWN, ASKING, [peer(), peer("n3")], True),
+        (OWN, ASKING, [peer(origin=Origin(b"f", (1, 2, 3, 4, 5), 3)), peer("n3")], True),
+        (OWN, ASKING, [peer(origin=Origin(b"f", (1, 2, 3, 4, 5), 3))], False),
         (OWN, SERVING, [peer(has_leader=True)], True),
         (OWN, SERVING, [peer(cluster_id=b"new", has_leader=True)], False),
         (OWN, ASKING, [peer(cluster_id=b"new", entries=9)], True),

@@ -29,7 +29,7 @@ def test_founding_ids_decide_and_otherwise_members(one, other, tied, contradicts
 def test_only_a_listed_node_claims_its_members():
     """A node that replays old entries would otherwise refuse the cluster's current members."""
     configuration = Configuration((Member("n1", 1), Member("n2", 2), Member("n3", 0)), ("n1", "n2"))
-    assert claimed_origin(b"", configuration, 2) == Origin(b"", (1, 2))
+    assert claimed_origin(b"", configuration, 2) == Origin(b"", (1, 2), len(configuration.voters))
     assert claimed_origin(b"", configuration, 9) == Origin()
 
 

@@ -122,6 +122,17 @@ def bootstrap_overlooks_data_without_a_leader(patch):
     patch.setattr(bootstrap, "_holders", lambda answers: holders(answers) if bootstrap._has_leader(answers) else [])
 
 
+@plant_in_servers("restore-asks", "backup-meets-leaderless-voters", pattern="as a running majority")
+def dead_standbys_outweigh_the_voters(patch):
+    """A restored node takes a majority of the voters for a minority of the members, and stops them."""
+    may_elect = restore_guard._may_elect
+    patch.setattr(
+        restore_guard,
+        "_may_elect",
+        lambda peer, peers: may_elect(replace(peer, origin=replace(peer.origin, voters=0)), peers),
+    )
+
+
 @plant_in_servers("old-copy-quorum", "copy-misses-a-voter", finds=rules.MARKS_COPY, pattern="without an answer")
 def a_copy_counts_once_a_majority_has_answered(patch):
     """It does not wait for the last voter, which may know a later term."""
