@@ -30,6 +30,7 @@ class Directory:
         is_trusted: The operator has given that code for this very directory.
         remembers: The copies of other nodes that it can prove to be old, each with the kind of its evidence.
         is_backup: It was restored from a backup, and the operator's cluster is another one.
+        is_template: It is a copy of the operator's restored backup from before the first start, so it records no start.
         backup_keys: The writes that such a backup must have.
         is_foreign: Such a backup is of a cluster that was founded separately from the operator's.
         rival: The excuse under which its node has begun to lead another cluster than the operator's.
@@ -54,6 +55,7 @@ class Directory:
     is_trusted: bool = False
     remembers: dict = field(default_factory=dict)
     is_backup: bool = False
+    is_template: bool = False
     backup_keys: list | None = None
     is_foreign: bool = False
     rival: str = ""

@@ -45,7 +45,7 @@ def _adopt(fleet, heir):
     fleet.ledger.has_grown = directory.has_grown
     fleet.adopt(heir)
     for template in (copy.directory for copy in fleet.copies.values()):
-        template.identity, template.is_backup = directory.identity, False
+        template.identity, template.is_backup, template.is_template = directory.identity, False, True
         template.incarnation, template.configuration = directory.incarnation, heir.node.configuration
 
 
