@@ -6,6 +6,7 @@ import multiprocessing
 import operator
 import socket
 import stat
+import subprocess
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -223,3 +224,12 @@ def test_a_member_needs_no_password_to_reach_one_that_has_it(site):
     second.close()
     second.start().client.set("key", "value")
     assert first.client.get("key") == b"value"
+
+
+def test_git_leaves_out_the_directory_of_a_new_node(tmp_path, own_logging):
+    (tmp_path / "app.py").touch()
+    with raftkv.Node(tmp_path / "data") as node:
+        node.client.set("secret", "value")
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    added = subprocess.check_output(["git", "add", "--all", "--dry-run"], cwd=tmp_path, text=True)
+    assert added == "add 'app.py'\n"
