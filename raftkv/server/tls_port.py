@@ -252,10 +252,6 @@ class _Dialed(TlsStream):
         self._application = protocol
         self._answered = False
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        super().connection_made(transport)
-        self.advance()
-
     def handshake_data_received(self, data: bytes) -> None:
         if self.outcome.done():
             return
@@ -291,6 +287,9 @@ async def dial_peer(tls: NodeTls | None, name: str, protocol: asyncio.Protocol, 
         stream = _Dialed(tls.contexts.dialing, name, protocol)
         tcp, _ = await loop.create_connection(lambda: stream, host, port)
         try:
+            # Not earlier: if the call above is cancelled, uvloop ends the transport, but does not report it as closing.
+            if not stream.outcome.done():
+                stream.advance()
             failure = await stream.outcome
         except asyncio.CancelledError:
             tcp.abort()

@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 from contextlib import ExitStack, suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -95,3 +96,20 @@ def test_only_a_node_without_tls_is_dialed_without_it(tmp_path, other, optional,
         return "encrypted" if hasattr(protocol.transport, "tcp") else "plain"
 
     assert outcome in asyncio.run(run())
+
+
+def test_a_dial_that_is_cancelled_before_it_has_its_transport_begins_no_handshake(tmp_path):
+    """uvloop then ends the transport silently. A protocol that was connected to it would stop the node at its next write."""
+    own, tcp = node_tls(write_certificates(tmp_path)), Mock(**{"is_closing.return_value": False})
+
+    async def cancelled(factory, host, port):
+        factory().connection_made(tcp)
+        raise asyncio.CancelledError
+
+    async def run():
+        asyncio.get_running_loop().create_connection = cancelled
+        with pytest.raises(asyncio.CancelledError):
+            await dial_peer(own, HOST, Closing(), HOST, 1)
+
+    asyncio.run(run())
+    tcp.write.assert_not_called()
