@@ -12,8 +12,6 @@ Invariants:
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from msgspec.structs import replace
 
 from raftkv.backup.manifest import Source
@@ -21,7 +19,6 @@ from raftkv.backup.retention import SUPERSEDED_GRACE_MS
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.header import Header, log_name
 from raftkv.continuous.log import Log
-from raftkv.continuous.pieces import DamagedPiece, OtherKey
 
 
 def adopt(catalog: Catalog, header: Header, begun_ms: int) -> Header:
@@ -29,9 +26,9 @@ def adopt(catalog: Catalog, header: Header, begun_ms: int) -> Header:
     own, known = header.source, {one.log for one in header.ancestors}
     ended = {
         log.name: last_ms
-        for log in catalog.ends()
+        for log in catalog.ends_by_headers()
         if log.name not in known and _is_other_epoch(log, own)
-        if (last_ms := _last_write_ms(log)) is not None and last_ms <= begun_ms
+        if (last_ms := log.ended_ms()) is not None and last_ms <= begun_ms
     }
     logs = [catalog.logs[name] for name in sorted(ended, key=ended.__getitem__, reverse=True)]
     line = header.ancestors
@@ -48,15 +45,3 @@ def adopt(catalog: Catalog, header: Header, begun_ms: int) -> Header:
 def _is_other_epoch(log: Log, own: Source) -> bool:
     is_heir = any(one.log == log_name(own) for one in log.ancestors)
     return log.source is not None and log.source.is_other_epoch_of(own) and not is_heir
-
-
-def _last_write_ms(log: Log) -> int | None:
-    """Return the Unix time of the log's last write, or None if that is not known. Its passphrase may be another."""
-    newest = log.newest()
-    times = [base.created_ms for base in log.bases if newest is None or base.index > newest.last]
-    if newest is None:
-        return max(times, default=None)
-    offsets = [base.created_ms - base.clock_ms for base in log.bases[:1] if base.clock_ms]
-    with suppress(DamagedPiece, OtherKey), log.unless_archived(newest):
-        offsets = [log.read(newest).offset_ms]
-    return max([newest.clock_ms + offsets[0], *times]) if offsets else None

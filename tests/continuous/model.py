@@ -261,9 +261,10 @@ def next_epoch_of(cluster, at=None, *, clock_ahead_ms=0):
     else:
         copy.follow(cluster.driver.log[:at])
     bucket.now_ms += 1000
-    begin_restored_state(copy.store, bucket.now_ms * 1000, encode_configuration(Configuration()))
+    begun_ms = bucket.now_ms + clock_ahead_ms
+    begin_restored_state(copy.store, bucket.now_ms * 1000, encode_configuration(Configuration(begun_ms=begun_ms)))
     origin = cluster.origin | {"epoch": source.epoch + 1}
-    return Cluster(bucket, store=copy.store, origin=origin, begun_ms=bucket.now_ms + clock_ahead_ms)
+    return Cluster(bucket, store=copy.store, origin=origin, begun_ms=begun_ms)
 
 
 def founded(bucket=None, incarnation=1):

@@ -49,6 +49,43 @@ def test_another_founding_is_never_superseded():
     assert_refused(stranger, running(next_epoch_of(first)))
 
 
+def scheduled(cluster):
+    cluster.back_up(has_log=False)
+    return cluster
+
+
+@pytest.mark.parametrize("start", [scheduled, running])
+def test_an_epoch_with_only_scheduled_backups_continues_the_earlier_ones(start):
+    first = start(founded())
+    third = scheduled(next_epoch_of(scheduled(next_epoch_of(first))))
+    assert first.bucket.restored() == third.state
+    running(third)
+    assert (first.bucket.restored(), third.fork()) == (third.state, "")
+
+
+@pytest.mark.parametrize("clock_ahead_ms", [0, 86_400_000])
+def test_a_scheduled_backup_of_an_epoch_that_runs_on_is_a_fork(clock_ahead_ms):
+    first = scheduled(founded())
+    second = scheduled(next_epoch_of(first, clock_ahead_ms=clock_ahead_ms))
+    scheduled(first)
+    with pytest.raises(BackupError, match=f"--log {second.log}"):
+        first.bucket.restored()
+
+
+def test_scheduled_backups_of_another_founding_are_a_fork():
+    first = scheduled(founded())
+    stranger = scheduled(founded(first.bucket, incarnation=2))
+    scheduled(next_epoch_of(first))
+    with pytest.raises(BackupError, match=f"--log {stranger.log}"):
+        first.bucket.restored()
+
+
+def test_prune_deletes_superseded_scheduled_backups():
+    last = scheduled(next_epoch_of(scheduled(founded())))
+    Pruning(last.bucket.root, None).commit()
+    assert (len(last.bucket.root.names()), last.bucket.restored()) == (1, last.state)
+
+
 @pytest.mark.parametrize("has_log", [True, False])
 def test_superseded_backups_expire_seven_days_after_the_command(has_log):
     first = founded()

@@ -48,7 +48,15 @@ def a_new_epoch_adopts_nothing(patch):
 @plant("log-descent", by=by(test_adoption.test_a_write_after_the_command_is_a_fork))
 def later_writes_are_superseded(patch):
     """A new epoch supersedes what the original has written after the operator's command."""
-    patch.setattr(adoption, "_last_write_ms", lambda log: 1)
+    patch.setattr(Log, "ended_ms", lambda log: 1)
+
+
+@plant(
+    "log-descent", by=Checks((partial(test_adoption.test_a_scheduled_backup_of_an_epoch_that_runs_on_is_a_fork, 0),))
+)
+def later_scheduled_backups_are_superseded(patch):
+    """An epoch without a header supersedes the backups that the original has made after the operator's command."""
+    patch.setattr(Log, "ended_ms", lambda log: 1)
 
 
 @plant("log-descent", by=by(test_adoption.test_another_founding_is_never_superseded))
