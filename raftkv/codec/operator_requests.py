@@ -120,6 +120,7 @@ class Begin(Request, frozen=True, tag=38):
     """Lets the first node of the recovery `id` begin the epoch, if its log still has this `reach`.
 
     Its numbers continue above `highest_index`. It continues the log in `backup`, and if `uses_backup`, restores it.
+    The operator knows that the nodes in `silent` do not answer.
     """
 
     id: ClusterId
@@ -127,6 +128,7 @@ class Begin(Request, frozen=True, tag=38):
     highest_index: Natural
     backup: BackupChoice | None
     uses_backup: bool
+    silent: tuple[NodeId, ...] = ()
 
 
 class Finish(Request, frozen=True, tag=39):

@@ -125,6 +125,16 @@ def nodes_are_held_in_any_order(patch):
     patch.setattr(decision, "hold_order", lambda survey, first: sorted(survey.answers))
 
 
+@in_disaster(rules.KEEPS_WRITES, "unlisted none")
+def an_unlisted_member_is_overlooked(patch):
+    """The backup is used although a member that the operator has not listed runs with newer data."""
+
+    async def nothing(*arguments):
+        pass
+
+    patch.setattr(held, "check_all_asked", nothing)
+
+
 @in_disaster(rules.KEEPS_WRITES, "behind none")
 def the_backup_is_not_compared(patch):
     """A survivor is used although the backup has newer writes."""

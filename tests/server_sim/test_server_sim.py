@@ -56,6 +56,12 @@ def test_a_disaster_takes_one_command_however_often_that_is_interrupted(first):
 
 
 @pytest.mark.long
+def test_a_recovery_does_not_overlook_a_running_member_that_only_the_backup_names():
+    done = simulate("--script", "disaster unlisted none")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
 def test_a_sharded_cluster_is_recovered_and_restored_one_group_at_a_time():
     done = simulate("--script", "disaster sharded")
     assert done.returncode == 0, done.stdout + done.stderr

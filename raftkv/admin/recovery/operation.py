@@ -167,7 +167,8 @@ class Operation:
             self._wish.asked,
         )
         backup = choice.backup.choice if choice.backup and choice.backup.reader == choice.first else None
-        begin = Begin(recovery.id, survey.answers[choice.first].seen.reach, highest.index, backup, choice.uses_backup)
+        reach = survey.answers[choice.first].seen.reach
+        begin = Begin(recovery.id, reach, highest.index, backup, choice.uses_backup, tuple(survey.silent))
         try:
             for name in decision.hold_order(survey, choice.first):
                 await self._send(name, Hold(recovery, survey.answers[name].seen))

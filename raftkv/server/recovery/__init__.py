@@ -9,5 +9,5 @@
 - `replacement`: exchanges a directory's data for another's, and keeps the old data.
 - `descriptions`: describes a node's data for the operator.
 - `blocking`: runs work that may wait for a backup store.
-- `absent`: makes the former members that did not take part stop.
+- `absent`: finds the former members that do not take part, and makes them stop.
 """

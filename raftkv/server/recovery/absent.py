@@ -1,21 +1,40 @@
-"""Shows a new epoch to the former members that did not take part in its recovery, so that they stop.
+"""Dials the former members that do not take part in a recovery.
 
-Nothing else can fence them. They dial only the addresses that they know, which the new members may no longer have.
+Before the epoch begins, that finds those which the operator has overlooked. Afterwards, it makes them stop, and nothing
+else can fence them. They dial only the addresses that they know, which the new members may no longer have.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.codec.recovery import Recovery
+from raftkv.errors import InvalidRequest
 from raftkv.raft.types import NodeId
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.join import observe, show_epoch
 
 INTERVAL_S: Final = 2.0
+
+
+async def check_all_asked(
+    settings: NodeSettings, begun: Recovery, first_cluster_id: bytes, silent: Collection[NodeId]
+) -> None:
+    """Raise `InvalidRequest` if a member that the operator has not asked runs with data, which may be the newest.
+
+    If all the listed nodes are empty, only the loaded backup names the others.
+    """
+    unasked = {name: address for name, address in begun.absent.items() if name not in silent}
+    hellos = await asyncio.gather(*(observe(settings, address) for address in unasked.values()))
+    if running := [one.node for one in hellos if one and one.entries and one.first_cluster_id == first_cluster_id]:
+        members = ",".join(f"{name}={address}" for name, address in sorted((begun.peers | unasked).items()))
+        raise InvalidRequest(
+            f"the command has not asked {', '.join(sorted(running))}, whose data may be newer than the backup. Add them to "
+            f"`cluster` in operator.toml, or give --cluster {members}"
+        )
 
 
 async def dial_absent(

@@ -68,8 +68,8 @@ def build_online(
     events: EventLogger,
     progress: Progress,
     is_stopping: Callable[[], bool],
-) -> None:
-    """Build the epoch of `recovery`, with the record that it has begun.
+) -> tuple[Recovery, bytes]:
+    """Build the epoch of `recovery`, with the record that it has begun. Return that, and the cluster's first id.
 
     Raises:
         InvalidRequest: the source shows what the operator could not know, and would have had to refuse.
@@ -111,6 +111,7 @@ def build_online(
         staging = stack.enter_context(_staging(disk, source))
         build(source, target, staging, WAL_SETTINGS, progress, None if replay is None else _descent_from(replay))
         store_record(staging, Record(recovery, Stage.ENTERED))
+    return recovery, bytes.fromhex(source.source.first_cluster_id)
 
 
 def _begun(recovery: Recovery, former: Configuration) -> Recovery:

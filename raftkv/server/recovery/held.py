@@ -5,6 +5,7 @@ Invariants:
 - A held node neither votes nor accepts entries, also after a restart. It refuses every peer, so no later epoch stops it.
 - It begins only the epoch for which it is held at the moment of the commit, and only as that recovery's `first` node.
 - It sets its data aside only once a node of that epoch has answered with data.
+- It begins no epoch while a member that the operator has not asked runs with data.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Unavailable
 from raftkv.events import EventLogger
 from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.peer_host import StartingHost
+from raftkv.server.recovery.absent import check_all_asked
 from raftkv.server.recovery.blocking import in_thread
 from raftkv.server.recovery.descriptions import describe_data
 from raftkv.server.recovery.epoch import build_online
@@ -115,8 +117,12 @@ class HeldPhase(StartingHost):
                 return
             raise Unavailable(f"{name} is still ending an earlier attempt")
         self._building_for, self._progress, self._failure = recovery.id, (0, 0), (b"", "")
+        self._building = asyncio.ensure_future(self._build(recovery, request))
+
+    async def _build(self, recovery: Recovery, request: Begin) -> None:
         arguments = self._settings, self._disk, recovery, request, self._events, self._note_progress
-        self._building = in_thread(partial(build_online, *arguments, lambda: not self._is_wanted()))
+        begun, first_cluster_id = await in_thread(partial(build_online, *arguments, lambda: not self._is_wanted()))
+        await check_all_asked(self._settings, begun, first_cluster_id, request.silent)
 
     def _is_wanted(self) -> bool:
         return self._building_for == self.recovery.id and not self._stop.is_set()

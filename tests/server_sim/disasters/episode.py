@@ -8,6 +8,7 @@
 | majority | a majority is wiped. The survivors lag by different amounts, and one of the wiped nodes may stay off |
 | behind | the same, and the backup is ahead of every survivor |
 | all | every node is wiped |
+| unlisted | every voter is wiped, and a standby that the command does not list has the newest data. It is never drawn |
 | cut-off | a majority is cut off and serves, and is declared lost. It returns after the command |
 
 | fault | what happens at the chosen step |
@@ -58,8 +59,8 @@ def run(seed, root, loss="any", fault="any"):
     if fault == "any":
         fault = rng.choice([one for one in (*FAULTS, "node-crash") if ONLY_AFTER.get(one, loss) == loss])
     log.note("operator", f"== disaster {loss} {fault}")
-    voters, standbys = rng.choice((3, 3, 3, 5)), int(rng.random() < 0.25)
-    site = Site(root, rng, voters, standbys, has_backup=loss in ("all", "behind") or rng.random() < 0.5)
+    voters, standbys = rng.choice((3, 3, 3, 5)), int(rng.random() < 0.25 or loss == "unlisted")
+    site = Site(root, rng, voters, standbys, has_backup=loss in ("all", "behind", "unlisted") or rng.random() < 0.5)
     Episode(site, loss, fault, 1 + seed % FAULTS[fault]).run()
 
 
@@ -73,10 +74,15 @@ class Episode:
         self._cut_off, self._commands, self._has_struck = [], [], False
 
     def run(self):
+        site = self._site
         self._found()
         self._lose()
         if self._loss in REFUSED:
             self._expect_refusal()
+        elif self._loss == "unlisted":
+            if site.finish(site.command(*self._words)):
+                site.listed = site.hosts
+                self._recover()
         else:
             self._recover()
         self._check_result()
@@ -126,6 +132,10 @@ class Episode:
                 site.separate([host.machine], [other.machine for other in site.hosts if other is not host])
         elif self._loss == "all":
             site.wipe(*site.hosts)
+        elif self._loss == "unlisted":
+            self._write(is_backed_up=False)
+            site.pause(0.1)
+            site.wipe(*site.voters)
         elif self._loss == "behind":
             site.kill(*survivors, *site.standbys)
             self._write()

@@ -61,6 +61,8 @@ class Site:
         self._clients, self._keys = current_process(), (f"k{number}" for number in count(1))
         self.hosts = [_host(number, root) for number in range(1, voters + standbys + 1)]
         self.voters, self.standbys = self.hosts[:voters], self.hosts[voters:]
+        self.listed = self.voters
+        """The hosts in the commands' --cluster."""
         self.location = root / "backups" if has_backup else None
         self._secret = root / "secret"
         self._secret.write_bytes(SECRET)
@@ -182,7 +184,7 @@ class Site:
     # Commands.
 
     def command(self, *words, name="command", machine=None):
-        members = ",".join(f"{host.name}={host.peer}" for host in self.voters)
+        members = ",".join(f"{host.name}={host.peer}" for host in self.listed)
         options = "--cluster", members, "--secret-file", self._secret, "--timeout", TIMEOUT_S
         return Command(name, machine or self.own_machine, [str(word) for word in (*words, *options)])
 
