@@ -29,7 +29,7 @@ def permitted_location(settings: NodeSettings, asked: str) -> str:
     own = settings.backup_to
     if own is not None and normal_forms(asked) & normal_forms(own):
         return own
-    if is_sftp(asked) and "@" in urlsplit(asked).netloc:  # the operator has given a login
+    if is_sftp(asked) and _has_other_login(asked, own or ""):
         return asked
     try:
         return resolve(stored_form(asked), own)
@@ -38,6 +38,13 @@ def permitted_location(settings: NodeSettings, asked: str) -> str:
             f"{settings.name} reads only S3, SFTP and what is in its backup_to, and cannot use {redacted(asked)}; "
             "restore it on a node's machine with --data-dir"
         ) from error
+
+
+def _has_other_login(asked: str, own: str) -> bool:
+    """The node's own user on its own server is no other login, because only the node may know its password."""
+    there, mine = urlsplit(asked), urlsplit(own if is_sftp(own) else "")
+    is_own = (there.username, there.hostname, there.port or 22) == (mine.username, mine.hostname, mine.port or 22)
+    return "@" in there.netloc and not (is_own and there.password is None)
 
 
 @contextmanager
