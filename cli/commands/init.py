@@ -173,7 +173,8 @@ def init(
 
     DIR/NAME holds everything that the node NAME needs: raftkv.toml, the cluster secret, the default user's password and
     its certificates. DIR/client.toml holds the settings for the other commands, and DIR/operator.toml those for `raftkv
-    bootstrap`, which founds a cluster of several nodes. No file is ever overwritten. Needs the cryptography package.
+    bootstrap`, `recover`, `backup restore` and `config set`. No file is ever overwritten. Needs the cryptography
+    package.
 
     \b
     Example:
@@ -206,7 +207,7 @@ def init(
             "secret": f"{secrets.token_hex(32)}\n".encode(),
             "password": f"{secrets.token_hex(24)}\n".encode(),
             "client.toml": _toml("For `raftkv COMMAND --config`.", client),
-            "operator.toml": _toml("For `raftkv bootstrap`. Applications must not get this file.", operator, nodes),
+            "operator.toml": _toml("For the operator's commands. Applications must not get it.", operator, nodes),
             **authority.issue(ca, "operator", ["localhost"], days).files("operator"),
         }
         if len(nodes) > 1:

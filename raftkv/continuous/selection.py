@@ -75,7 +75,8 @@ def select(
     moment = absolute(at) if isinstance(at, Time) else at
     logs, kept_slots = catalog.choose(name), dict[str, range]()
     if name is None and (source := logs[0].source) and (moved := why_moved(catalog.location, source.cluster_name)):
-        raise BackupError(f"{moved}, which has the newer writes. To use this one, give:{catalog.options_for(logs)}")
+        advice = "Give that location to `raftkv backup restore`. To give those writes up, give it this one with"
+        raise BackupError(f"{moved}, which has the newer writes. {advice}:{catalog.options_for(logs)}")
     if len(logs) > 1:
         groups = Groups(catalog, logs, moment if isinstance(moment, Time) else None, warn)
         logs, kept_slots = groups.select(reads_data=reads_data)

@@ -104,7 +104,8 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
     cancel = ". Some nodes are held; `raftkv recover --cancel` releases them" if survey.holds else ""
     for one in nodes:
         if one.leader:
-            raise Unavailable(f"the cluster has the leader {one.leader}, so it needs no new epoch{cancel}")
+            advice = cancel or '. To replace its data, follow "Restore" in docs/operations/backup.md'
+            raise Unavailable(f"the cluster has the leader {one.leader}, so it needs no new epoch{advice}")
         if one.progress is not None:
             raise InvalidRequest(f"{one.name} is beginning an epoch for another command{cancel}")
     if not nodes:
