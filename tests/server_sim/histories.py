@@ -86,7 +86,8 @@ def recover_newest(fleet):
 
 
 def _newness(fleet, directory):
-    return directory.last if fleet.ledger.is_ours(directory) and directory.last.index else ()
+    is_usable = fleet.ledger.is_ours(directory) and directory.last.index and not directory.is_fenced
+    return directory.last if is_usable else ()
 
 
 def recover(fleet, survivor):
