@@ -3,6 +3,9 @@
 A write that would change nothing is a linearizable read, which needs no log entry and no fsync. The local state only
 says whether to try that read. It is itself the answer only where a transaction would accept it: on a sole member
 without `take_over`, for an object without a TTL (see `server.local_reads.TransactionReader`).
+
+A read would overtake a write that was cancelled or timed out, and is still on its way. A program that then removes what
+it may have added would leave it behind. So after such a write, calls go through the log until one has followed it.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from itertools import count
 from typing import Any, Final
 
 from raftkv import polling
+from raftkv.client.channel import pool_of
 from raftkv.client.runs import is_in_transact
 from raftkv.objects.base import AsyncObject, Replicated
 from raftkv.objects.transactions.queries import Args
@@ -34,7 +38,7 @@ async def read_instead_of_write(owner: Replicated, read: Args, is_no_op: Callabl
     if is_in_transact() or owner._has_cancelled_writes():  # the write's own path refuses it, or waits for those
         return MUST_WRITE
     local = _read_locally(owner, read)
-    if local is None or not is_no_op(local[0]):
+    if local is None or not is_no_op(local[0]) or pool_of(owner._where.client()).core.has_abandoned_write:
         return MUST_WRITE
     reply = await _confirmed(owner, read, *local)
     return reply if is_no_op(reply) else MUST_WRITE

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv import aio
+from raftkv.client.protocol import ClientProtocol
 from raftkv.objects import current_reads
 from raftkv.server.local_reads import LocalReader, TransactionReader
 from tests.mutants.mutant import Checks
@@ -34,6 +35,12 @@ def the_confirming_reply_is_ignored(patch: pytest.MonkeyPatch) -> None:
 def a_skipped_removal_overtakes_a_cancelled_write(patch: pytest.MonkeyPatch) -> None:
     """An asyncio dict finds a key missing while a cancelled write of it is in flight."""
     patch.setattr(aio.ReplicatedDict, "_has_cancelled_writes", lambda _: False)
+
+
+@plant("no-op-write", by=Checks((test_no_op_writes.test_a_removal_follows_a_write_that_timed_out,), "overtook"))
+def a_skipped_removal_overtakes_an_uncertain_write(patch: pytest.MonkeyPatch) -> None:
+    """A set finds a member missing while the write that adds it is still on its way."""
+    patch.setattr(ClientProtocol, "has_abandoned_write", False)
 
 
 @plant(

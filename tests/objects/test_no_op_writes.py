@@ -11,6 +11,7 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
+from raftkv.client.channel import pool_of
 from raftkv.objects import current_reads
 from raftkv.server.local_reads import TransactionReader
 from raftkv.testing import Cluster
@@ -138,6 +139,51 @@ def test_a_removal_follows_a_cancelled_write():
         assert not await items.contains("a"), "the item came back"
 
     with node_at(None) as node:
+        asyncio.run(main())
+
+
+@pytest.mark.long
+def test_a_removal_follows_a_write_that_timed_out():
+    with Cluster(1) as cluster:
+        fill(node := cluster.leader)
+        members = ReplicatedSet(node, "members")
+        cluster.pause(node)
+        try:
+            with pytest.raises(raftkv.Uncertain):
+                members.within(0.1).add(2)
+            with suppress(raftkv.Unavailable, raftkv.Uncertain):
+                pytest.fail(f"the removal overtook the write: {members.within(0.05).discard(2)}")
+        finally:
+            cluster.resume(node)
+        for call in NO_OPS.values():  # each kind of write ends that state
+            pool_of(node.client).core.abandoned_writes += 1
+            before = applied_index(node)
+            for _ in range(40):
+                outcome(call, node)
+            assert 0 < applied_index(node) - before < 10
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("write", ["set", "setdefault"])
+def test_a_removal_through_another_handle_follows_a_cancelled_write(write):
+    async def visit():
+        try:
+            await getattr(aio.ReplicatedDict(node, "items"), write)("b", 1)
+        finally:
+            await aio.ReplicatedDict(node, "items").within(0.05).pop("b", None)
+            pytest.fail("the removal overtook the write")
+
+    async def main():
+        await aio.ReplicatedDict(node, "items").set("a", 1)
+        cluster.pause(node)
+        try:
+            with suppress(TimeoutError, raftkv.Unavailable, raftkv.Uncertain):
+                await asyncio.wait_for(visit(), 0.05)
+        finally:
+            cluster.resume(node)
+
+    with Cluster(1) as cluster:
+        node = cluster.leader
         asyncio.run(main())
 
 
