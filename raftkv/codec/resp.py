@@ -625,6 +625,7 @@ _Item = TypeVar("_Item")
 
 _SHORT_STRING_LINES = _BULK_LINES[:512]
 _MANY_STRINGS = 32  # from this many on, `encode_short_strings` is faster
+_ARRAY_HEADS = [b"*%d\r\n" % count for count in range(_MANY_STRINGS)]
 _LONG = 4096
 _INT64 = 1 << 63
 _LINE_BREAKS = {0x0D: 0x20, 0x0A: 0x20}
@@ -672,24 +673,26 @@ def _append(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None
             else:
                 parts += (b"$%d\r\n" % len(reply), reply, b"\r\n")
         elif type(reply) is list:
-            parts.append(b"*%d\r\n" % len(reply))
-            if len(reply) >= _MANY_STRINGS and (strings := encode_short_strings(reply)):
-                parts.append(strings)
+            if len(reply) < _MANY_STRINGS:
+                parts.append(_ARRAY_HEADS[len(reply)])
             else:
-                _append(parts, reply, protocol)
+                parts += (b"*%d\r\n" % len(reply), strings := encode_short_strings(reply))
+                if strings:
+                    continue
+            _append(parts, reply, protocol)
         elif type(reply) is int and -_INT64 <= reply < _INT64:
             parts.append(b":%d\r\n" % reply)
         elif reply is None:
             parts.append(b"$-1\r\n" if protocol == 2 else b"_\r\n")
+        elif isinstance(reply, float):
+            text = format_score(reply)
+            parts.append(b"$%d\r\n%b\r\n" % (len(text), text) if protocol == 2 else b",%b\r\n" % text)
         elif isinstance(reply, Simple):
             parts.append(b"+%b\r\n" % _line(reply.text))
         elif isinstance(reply, int):
             parts.append(_unusual_integer(reply, protocol))
         elif isinstance(reply, Failure):
             parts.append(b"-%b\r\n" % _line(f"{reply.code} {reply.message}" if reply.message else reply.code))
-        elif isinstance(reply, float):
-            text = format_score(reply)
-            parts.append(b"$%d\r\n%b\r\n" % (len(text), text) if protocol == 2 else b",%b\r\n" % text)
         elif isinstance(reply, Verbatim):
             text = reply.text if protocol == 2 else b"txt:" + reply.text
             parts.append(b"%b%d\r\n%b\r\n" % (b"$" if protocol == 2 else b"=", len(text), text))

@@ -119,16 +119,21 @@ def _weight(reply: Reply, most: int) -> int:
     """Return how many values `reply` counts as. Counting stops early once the result exceeds `most`."""
     if isinstance(reply, bytes):
         return 1 + (len(reply) >> _VALUE_BYTES_SHIFT)
-    if type(reply) not in NESTED:
-        return 1
-    if type(reply) is list and len(reply) >= most:
-        return 1 + len(reply)
     weight = 1
-    for value in reply if type(reply) is list else begin_array(reply, 2)[1]:
-        if type(value) is bytes:
-            weight += 1 + (len(value) >> _VALUE_BYTES_SHIFT)
+    parts: list[Reply] = [reply]
+    for part in parts:  # the list grows meanwhile, which is quicker than recursion
+        if type(part) is list:
+            values = part
+        elif type(part) in NESTED:
+            values = list(islice(begin_array(part, 2)[1], most))
         else:
-            weight += _weight(value, most - weight) if type(value) in NESTED else 1
+            continue
+        weight += len(values)
         if weight > most:
             break
+        for value in values:
+            if type(value) is bytes:
+                weight += len(value) >> _VALUE_BYTES_SHIFT
+            elif type(value) in NESTED:
+                parts.append(value)
     return weight

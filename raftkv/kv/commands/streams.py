@@ -432,7 +432,7 @@ class AwaitLastEntries(AwaitStreams, frozen=True, array_like=True, gc=False, tag
 
 def entry_reply(entry_id: Id, fields: Fields) -> Reply:
     """Format an entry for a reply."""
-    return [format_id(entry_id), [*fields]]
+    return [format_id(entry_id), cast("list[Reply]", fields)]
 
 
 def entry_reply_at(keys: Keyspace, stream: Stream, entry_id: Id) -> Reply:
