@@ -89,3 +89,10 @@ def test_an_unreadable_row_does_not_fail_the_write_that_replaces_it(store):
     store._counts._get = Mock(side_effect=StorageError("a block is corrupt"))
     store.write({KEYS[0]: b"v"})
     assert counted(store) == 1
+
+
+def test_a_range_deletion_lowers_the_count(store):
+    store.write(dict.fromkeys(KEYS[:10], b"v"))
+    assert counted(store) == 10
+    store.write({KEYS[0]: b"v"}, [(b"a", KEYS[5])])
+    assert counted(store) == 6
