@@ -83,6 +83,7 @@ class Leader:
         self._quarantined_peers: set[NodeId] = set()  # peers that asked this quarantined leader for a snapshot
         self._previously_active: set[NodeId] = set()  # peers heard from during the previous election timeout
         self._disconnected: set[NodeId] = set()  # peers whose connection broke and that have been silent since
+        self._checked_peers: set[NodeId] = set()  # peers that were checked for a lost append during this tick
         # A peer has caught up if it has this index: the commit index at the start of the current election timeout.
         self._catch_up_index: Index = 0
         self.has_output = True
@@ -130,6 +131,7 @@ class Leader:
         """
         raft = self._raft
         self._ticks += 1
+        self._checked_peers.clear()
         if raft.disk_hangs and raft.membership.view.voting != {raft.node}:  # no node could take over from a sole voter
             raft.become_follower(raft.term, None)
             return
@@ -420,7 +422,7 @@ class Leader:
             return
         progress.alive()
         if progress.state is REPLICATE and progress.match < progress.next - 1 and message.round > progress.round:
-            self._send_empty_append(message.sender, progress)
+            self._check_for_lost_append(message.sender, progress)
         if not self.has_output:
             self.has_output = self._has_work_for(progress)
         progress.round = max(progress.round, message.round)
@@ -642,7 +644,14 @@ class Leader:
         raft.send(Append(raft.node, peer, raft.term, raft.incarnation, prev_index, prev_term, entries, log.committed))
         progress.sent(prev_index + len(entries), sum([len(entry.payload) for entry in entries]), log.committed)
 
-    def _send_empty_append(self, peer: NodeId, progress: Progress) -> None:
+    def _check_for_lost_append(self, peer: NodeId, progress: Progress) -> None:
+        """Send an empty append, which the peer rejects if it lacks an earlier one.
+
+        Once per tick is enough. Each read starts a round, whose replies usually overtake the acknowledgements.
+        """
+        if peer in self._checked_peers:
+            return
+        self._checked_peers.add(peer)
         if progress.next > self._raft.log.begin.index:
             self._append(peer, progress, ())
         else:

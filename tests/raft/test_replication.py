@@ -16,7 +16,7 @@ from raftkv.raft.messages import (
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Fetch, PeerState
 from tests.raft.bare import ELECTION, HEARTBEAT, batch, hears, leading, noop, settle, take, ticks, wins
-from tests.raft.heartbeats import answered_heartbeat, appends
+from tests.raft.heartbeats import answered_heartbeat, appends, round_of
 from tests.raft.network import Network, formed
 
 SMALL = Config(
@@ -116,6 +116,23 @@ def test_a_lost_append_in_the_pipeline_is_found_by_a_heartbeats_answer() -> None
     assert (question.prev_index, question.entries) == (3, ())
     sent = hears(raft, AppendRejected("n2", "n1", 2, 102, 3, 2, 2, 2))
     assert appends(sent, "n2") == [Append("n1", "n2", 2, 101, 2, 2, (batch(3, 2, b"lost"),), 2)]
+
+
+def test_the_rounds_of_reads_look_for_a_lost_append_once_per_tick_and_peer() -> None:
+    raft = leading(1)
+    settle(raft)
+    raft.propose(b"in flight")
+    settle(raft)
+
+    def asked_after_a_read(context: int) -> list[str]:
+        raft.read_index(context)
+        number = round_of(settle(raft))
+        sent = hears(raft, HeartbeatResponse("n2", "n1", 2, 102, number), HeartbeatResponse("n3", "n1", 2, 103, number))
+        return [message.to for message in sent if isinstance(message, Append)]
+
+    assert [asked_after_a_read(context) for context in (1, 2, 3)] == [["n2", "n3"], [], []]
+    ticks(raft, 1)
+    assert asked_after_a_read(4) == ["n2", "n3"]
 
 
 def test_a_pipeline_full_of_lost_appends_recovers() -> None:

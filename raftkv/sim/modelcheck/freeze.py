@@ -76,7 +76,7 @@ _EXCLUDED: dict[type, dict[str, Callable[[], object]]] = {
     Follower: {"announced_commit": int, "_voted": bool, "_silent_ticks": int, "_timeout": lambda: ELECTION_TICKS},
     PreCandidate: {"_elapsed": int, "_timeout": lambda: ELECTION_TICKS},
     Candidate: {"_elapsed": int, "_timeout": lambda: ELECTION_TICKS},
-    Leader: {"_ticks": int, "_rounds": dict},
+    Leader: {"_ticks": int, "_rounds": dict, "_checked_peers": set},
     Progress: {"recently_active": lambda: True, "incarnation": lambda: 1},
     ReadIndexTracker: {"_lease_until": lambda: -1, "_rounds": deque, "_began": deque},
     OldCopy: {"_ticks": int},
