@@ -2,6 +2,9 @@
 
 Its folder is private to the node's account, so only a process that could read the data anyway can connect. On a file
 system without sockets, the socket is in a private temporary folder, and a file with its path takes its place.
+
+A node locks a temporary folder before its socket gets its name. So a socket in an unlocked one was left by a killed
+process, and the next node that needs such a folder removes it.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import os
 import secrets
 import socket
 import stat
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -20,7 +24,11 @@ from typing import Final
 from raftkv.errors import StorageError
 from raftkv.net.unix import SOCKET_NAME, client_socket_in, unix_address
 
+if sys.platform != "win32":
+    import fcntl
+
 _PRIVATE: Final = 0o700
+_TEMPORARY: Final = "raftkv-" + "[0-9a-f]" * 16
 
 
 def temporary_socket_path() -> Path:
@@ -66,7 +74,7 @@ def _bound(path: Path) -> Iterator[socket.socket]:
     # An event loop deletes the path that a socket was bound to, which may have come to mean another file.
     first = path.with_name("new")
     first.unlink(missing_ok=True)
-    with socket.socket(socket.AF_UNIX) as listener:
+    with socket.socket(socket.AF_UNIX) as listener, _claimed(path.parent):
         with unix_address(first) as address:
             listener.bind(address)
         made = first.replace(path).stat()
@@ -74,6 +82,36 @@ def _bound(path: Path) -> Iterator[socket.socket]:
             yield listener
         finally:
             _remove(path, made)
+
+
+@contextmanager
+def _claimed(folder: Path) -> Iterator[None]:
+    """If `folder` is temporary, keep other nodes from removing it, and remove the abandoned ones beside it."""
+    with ExitStack() as stack:
+        if folder.match(_TEMPORARY):
+            with suppress(OSError):  # the file system has no locks, so no folder is removed either
+                stack.enter_context(_locked(folder, fcntl.LOCK_SH))
+                for other in folder.parent.glob(_TEMPORARY):
+                    _remove_if_abandoned(other)
+        yield
+
+
+def _remove_if_abandoned(folder: Path) -> None:
+    with suppress(OSError):
+        found = (folder / SOCKET_NAME).lstat()
+        if stat.S_ISSOCK(found.st_mode) and folder.lstat().st_uid == os.geteuid():
+            with _locked(folder, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                _remove(folder / SOCKET_NAME, found)
+
+
+@contextmanager
+def _locked(folder: Path, operation: int) -> Iterator[None]:
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        fcntl.flock(descriptor, operation)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def _make_private(folder: Path) -> None:
