@@ -80,9 +80,12 @@ class Episode:
         if self._loss in REFUSED:
             self._expect_refusal()
         elif self._loss == "unlisted":
-            if site.finish(site.command(*self._words)):
-                site.listed = site.hosts
-                self._recover()
+            code = site.finish(site.command(*self._words))
+            self._require(
+                code == 1, rules.KEEPS_WRITES, f"the command exits with {code}, and has not asked the standby"
+            )
+            site.listed = site.hosts
+            self._recover()
         else:
             self._recover()
         self._check_result()
