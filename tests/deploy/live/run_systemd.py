@@ -1,10 +1,11 @@
 """deploy/systemd/raftkv.service on three machines, which systemd-nspawn boots.
 
-It goes through a restart, backups to S3, a kill, a failed reload, the watchdog, a lost disk, a restore, a boot without a
-quorum, and a removed node.
+It goes through a bootstrap, a restart, backups to S3, a kill, a failed reload, the watchdog, a lost disk, a recovery, restores,
+a boot without a quorum, a removed node and an added one.
 """
 
 import os
+import re
 from pathlib import Path
 
 from tests.deploy.live.counter import Counter, connect, fill
@@ -67,6 +68,11 @@ class Machine:
         return tuple(self.output(f"systemctl show raftkv -P {name}") for name in ("ActiveState", "NRestarts"))
 
 
+def set_up(machine):
+    machine.run(f"cp -r prod/{machine.name} /etc/raftkv")  # the machines have no sshd for the guide's scp
+    machine.run(step("systemd", "Install the service", "useradd"))
+
+
 def install(sandbox, bucket):
     sandbox.run("ip address add 10.0.0.254/24 dev hub")
     sandbox.run("raftkv init prod --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3 --data-dir /var/lib/raftkv")
@@ -74,8 +80,7 @@ def install(sandbox, bucket):
     (sandbox.directory / "backup.env").write_text(bucket.variables + settings)
     machines = [Machine(sandbox, number) for number in (1, 2, 3)]
     for machine in machines:
-        machine.run(f"cp -r prod/{machine.name} /etc/raftkv")  # the machines have no sshd for the guide's scp
-        machine.run(step("systemd", "Install the service", "useradd"))
+        set_up(machine)
         machine.run(step("deploy", "Deploy", "systemctl start"))
     sandbox.run(step("deploy", "Deploy", "raftkv bootstrap"))
     return machines
@@ -100,6 +105,17 @@ def recover(sandbox, lost, command):
     for machine in lost:
         machine.run(step("backup", "Restore", "systemctl start"))
     sandbox.run(f"{command.strip()} --yes; raftkv health --config prod/client.toml")
+
+
+def add_node(sandbox):
+    sandbox.run(step("membership", "Add a node", "raftkv init"))
+    n4 = Machine(sandbox, 4)
+    set_up(n4)
+    n4.run(step("systemd", "Install the service", "EnvironmentFile"))
+    n4.run(step("membership", "Add a node", "systemctl start"))
+    members = "raftkv member list --config prod/client.toml"
+    until("n4 to vote", lambda: re.search(r"n4 +voter", sandbox.output(members)))
+    assert n4.state() == ("active", "0")
 
 
 def test_systemd(sandbox, bucket):
@@ -159,3 +175,7 @@ def test_systemd(sandbox, bucket):
     n3.boot()
     until("the removed node to stop", lambda: n3.state() == ("inactive", "0"))
     assert (n3.output("systemctl show raftkv -P Result"), int(client.get("count"))) == ("success", restored.value)
+
+    add_node(sandbox)
+    n2.power_off()
+    assert client.incr("count") == restored.value + 1
