@@ -1,14 +1,14 @@
 # Build in the root of the checkout:  docker build -f deploy/Dockerfile -t raftkv:2.0.0 .
 # See docs/operations/docker.md.
 
-FROM python:3.13-slim AS build
+FROM python:3.14-slim AS build
 # Further packages, for example "gcsfs" for backups to Google Cloud Storage. The extra "sftp" adds backups over SFTP.
 ARG EXTRAS=tls,s3
 ARG PACKAGES=
 COPY . /src
 RUN python -m venv /opt/raftkv && /opt/raftkv/bin/pip install --no-cache-dir "/src[${EXTRAS}]" ${PACKAGES}
 
-FROM python:3.13-slim
+FROM python:3.14-slim
 RUN groupadd --gid 10001 raftkv \
     && useradd --uid 10001 --gid 10001 --home-dir /var/lib/raftkv --no-create-home --shell /usr/sbin/nologin raftkv \
     && install -d -o 10001 -g 10001 -m 0700 /var/lib/raftkv

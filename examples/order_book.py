@@ -71,7 +71,7 @@ def main(number: int, base: int = 7001) -> None:
             try:
                 side, who, size, price = line.split()
                 print({"buy": book.buy, "sell": book.sell}[side](who, int(size), int(price)), flush=True)
-            except (KeyError, ValueError, raftkv.InvalidRequest):
+            except KeyError, ValueError, raftkv.InvalidRequest:
                 print("write: buy or sell, who, how many, the price", flush=True)
 
 

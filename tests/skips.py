@@ -12,7 +12,6 @@ PACKAGES = {
     r"promtool": "prometheus",
     r"Chromium": "chromium",
     r"systemd is not": "systemd",
-    r"uWSGI": "uwsgi-plugin-python3",
 }
 """The Debian packages for a pattern in a reason."""
 OTHER_STEPS = {
@@ -21,6 +20,7 @@ OTHER_STEPS = {
     r"OLD_REDIS_PY_DIR": "set OLD_REDIS_PY_DIR (see tests/README.md)",
     r"actionlint": "install actionlint",
     r"Helm": "install Helm",
+    r"uWSGI": "pip install uwsgi",
     r"PyInstaller": "pip install pyinstaller",
     r"'arq'": "pip install --no-deps arq",
     r"envoy": "install Envoy",

@@ -409,18 +409,6 @@ def test_nothing_is_left_for_later() -> None:
     )
 
 
-def test_no_group_has_a_possessive_quantifier() -> None:
-    """Before 3.11.5, as in Debian 12, Python matches such a group wrongly. An atomic group does the same job."""
-    check(
-        [
-            source.at(node, "repeats a group possessively")
-            for source in everything()
-            for node in source.nodes
-            if isinstance(node, ast.Constant) and re.search(r"(?<!\\)\) ?[*+?][+]", str(node.value))
-        ]
-    )
-
-
 def test_no_error_is_swallowed() -> None:
     """Nothing catches every error and goes on as if nothing had happened."""
     findings = []

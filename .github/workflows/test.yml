@@ -1,4 +1,4 @@
-# Runs the README's quick start on the oldest and the newest supported Python, and the jobs of `.ci/run` in parallel.
+# Runs the README's quick start on each platform, and the jobs of `.ci/run` in parallel.
 name: test
 
 on:
@@ -18,7 +18,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest]
-        python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -26,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - if: runner.os == 'Linux' # many tests compare replies with a real Redis
         run: sudo apt-get update && sudo apt-get install --yes redis-server
       - run: make demo
@@ -46,6 +45,9 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "26"
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo env "PATH=$PATH" .ci/run ${{ matrix.job }}

@@ -33,8 +33,6 @@ VALUE: Final = b"x" * VALUE_BYTES
 ROUNDS: Final = 2
 _FILTER_ROUNDS: Final = 8
 """Among collections, the first SETs build the overwrite filter, which is not to be counted."""
-_INLINED: Final = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>"))
-"""Comprehensions, which are calls only up to Python 3.11 and so are not counted."""
 
 
 @dataclass
@@ -166,7 +164,7 @@ def _counting(account: Callable[[], Executed]) -> Iterator[None]:
     def call(frame: FrameType, event: str, argument: object) -> Any:
         if frame.f_globals.get("__name__", "").partition(".")[0] != "raftkv":
             return None
-        account().calls += frame.f_code.co_name not in _INLINED
+        account().calls += 1
         frame.f_trace = (
             step  # Newer Pythons report opcodes only if the frame already has a tracer when they are enabled.
         )
@@ -174,9 +172,6 @@ def _counting(account: Callable[[], Executed]) -> Iterator[None]:
         return step
 
     before = sys.gettrace()
-    sys._getframe().f_trace_opcodes = (
-        True  # Python 3.12 reports opcodes only if some frame enabled them before `settrace`.
-    )
     sys.settrace(call)
     try:
         yield

@@ -127,7 +127,7 @@ def read_log(log: Path, begin: int = 0, end: int | None = None) -> list[tuple[by
 def _event(line: bytes) -> LogEvent | None:
     try:
         return msgspec.json.decode(line, type=LogEvent)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

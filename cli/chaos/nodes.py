@@ -99,7 +99,7 @@ class Members:
         """Kill all nodes on an interrupt or exit, because clients waiting on a hung node would delay the exit."""
         try:
             yield
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             self.kill(*self.names)
             raise
 
@@ -247,7 +247,7 @@ class Members:
         """Return the status from the current process of `name`, or None if it does not answer or is not a member."""
         try:
             status = Admin(self.nodes.spec(name).client).status(timeout_s=timeout_s)
-        except (Unreachable, ReplyError):
+        except Unreachable, ReplyError:
             return None
         pid = self.nodes.running[name].pid
         return status if any(node.name == name and node.pid == pid for node in status.nodes) else None

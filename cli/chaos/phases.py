@@ -221,7 +221,7 @@ def _answers(members: Members, name: str) -> bool:
         with DirectConnection(members.nodes.spec(name).client, timeout_s=5.0) as connection:
             key, value = f"settled:{name}", str(time.monotonic_ns())
             return connection.call("SET", key, value) == b"OK" and connection.call("GET", key) == value.encode()
-    except (Unreachable, ReplyError):
+    except Unreachable, ReplyError:
         return False
 
 

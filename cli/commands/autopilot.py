@@ -92,7 +92,7 @@ def _report(seen: ClusterStatus, admin: Admin) -> Report:
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:
             status_of_node = admin.at(address).status(timeout_s=2.0)
-        except (Unreachable, ReplyError):
+        except Unreachable, ReplyError:
             continue
         if status_of_node.autopilot is not None and status_of_node.autopilot.last is not None:
             done.append((status_of_node.autopilot.last.wall_ms, name, status_of_node.autopilot.last))

@@ -155,7 +155,7 @@ def _status(state: Demo) -> ClusterStatus | None:
     """Return the cluster status, or None if no node answers."""
     try:
         return Admin(state.servers).status(timeout_s=5.0)
-    except (Unreachable, ReplyError):
+    except Unreachable, ReplyError:
         return None
 
 
@@ -272,7 +272,7 @@ def _first_event(log: Path, name: str, begin: int = 0) -> dict[str, object] | No
         for line in file:
             try:
                 event = msgspec.json.decode(line, type=dict[str, object])
-            except (msgspec.MsgspecError, UnicodeDecodeError):
+            except msgspec.MsgspecError, UnicodeDecodeError:
                 continue
             if event.get("event") == name:
                 return event

@@ -198,7 +198,7 @@ def delete(keys: tuple[bytes, ...], registry: bool, admin: Admin, timeout: float
                         deleted += _open_registry(client).delete(_registry_key(key))
                 else:
                     deleted += _delete(client, batch, admin)
-        except (RaftkvError, KeyboardInterrupt, BadLine):
+        except RaftkvError, KeyboardInterrupt, BadLine:
             if deleted:
                 click.echo(f"{deleted} keys were deleted before this error:", err=True)
             raise

@@ -164,7 +164,7 @@ class Restart:
         """Return the leader's status if there is a leader and all nodes are healthy and caught up; otherwise None."""
         try:
             seen = Admin(self._with_login(self._servers)).leader_status()
-        except (Unavailable, Unreachable, ReplyError):
+        except Unavailable, Unreachable, ReplyError:
             return None
         healthy = {
             node.name

@@ -212,7 +212,7 @@ def _leader_without(nodes: Nodes, name: str) -> str | None:
         return None
     try:
         seen = Admin(running_node(nodes.spec(name), 0).with_login(",".join(others))).leader_status()
-    except (Unavailable, Unreachable, ReplyError, InvalidSettings):
+    except Unavailable, Unreachable, ReplyError, InvalidSettings:
         return None
     peers = [node.peer for group in (seen.shards.groups if seen.shards else ()) for node in group.nodes]
     return (

@@ -38,7 +38,7 @@ def await_change(
     while time.monotonic() < deadline:
         try:
             status = leader_status()
-        except (Unavailable, Unreachable, ReplyError):
+        except Unavailable, Unreachable, ReplyError:
             pass  # a new leader may be elected soon
         else:
             if not status.changing and max(status.configuration, _own_commit_index(status)) >= begun:

@@ -22,7 +22,7 @@ def decode_moves(data: bytes) -> dict[str, str] | None:
     """Return the content of the file, or None if it is damaged."""
     try:
         return msgspec.json.decode(data, type=dict[str, str])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -30,7 +30,7 @@ def _read(location: Location) -> dict[str, str] | None:
     with reported(location, f"read {MOVED_FILE} in"):
         try:
             return decode_moves(location.get(MOVED_FILE, MAX_MOVED_BYTES))
-        except (FileNotFoundError, MissingBucket, IsADirectoryError):
+        except FileNotFoundError, MissingBucket, IsADirectoryError:
             return {}
 
 

@@ -158,13 +158,13 @@ class DedicatedProtocol:
 
     # Groups.
 
-    def _move_to(self, group: str) -> Generator[Effect, Outcome, None]:
+    def _move_to(self, group: str) -> Generator[Effect, Outcome]:
         if group != self.core.group:
             self.core, self._slot.address = self.core.of_group(group), None
             self._slot.session.renew()
             yield Close()
 
-    def _move_for(self, command: AnyCommand) -> Generator[Effect, Outcome, None]:
+    def _move_for(self, command: AnyCommand) -> Generator[Effect, Outcome]:
         """Disconnect if the keys of `command` are in another group, so that the next connection goes there."""
         if routing.slots_in(self.core, command):
             yield from self._move_to(routing.group_of(self.core, command))
@@ -277,7 +277,7 @@ class DedicatedProtocol:
             self.core.log_in(None)
             raise
 
-    def _pause(self, failures: int, deadline_s: float) -> Generator[Effect, Outcome, None]:
+    def _pause(self, failures: int, deadline_s: float) -> Generator[Effect, Outcome]:
         seconds = min(self.core.topology.pause_s(failures, 1.0), deadline_s - self.core.clock())
         if seconds > 0:
             yield Pause(seconds)

@@ -9,10 +9,10 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 
 
-def at_loop_end(action: Callable[[], None]) -> AsyncGenerator[None, None]:
+def at_loop_end(action: Callable[[], None]) -> AsyncGenerator[None]:
     """Call `action` when the running loop shuts down, or on that loop once the result has been dropped."""
 
-    async def waiting() -> AsyncGenerator[None, None]:
+    async def waiting() -> AsyncGenerator[None]:
         with suppress(_Cancelled):
             try:
                 yield
@@ -25,7 +25,7 @@ def at_loop_end(action: Callable[[], None]) -> AsyncGenerator[None, None]:
     return generator
 
 
-def cancel(pending: AsyncGenerator[None, None]) -> None:
+def cancel(pending: AsyncGenerator[None]) -> None:
     """End a result of `at_loop_end` without its action, and leave its loop nothing to do."""
     with suppress(StopIteration, StopAsyncIteration, RuntimeError):  # the last: the action is running
         pending.athrow(_Cancelled()).send(None)

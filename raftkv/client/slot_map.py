@@ -77,7 +77,7 @@ def status_in(answer: object) -> ShardStatus | None:
     try:
         status = msgspec.json.decode(answer, type=ShardStatus)
         addresses_in(status)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     return status if _covers_all_slots(ranges_in(status)) else None
 

@@ -157,7 +157,7 @@ class Listener:
         if ended is not None:
             raise Unavailable(ended)
 
-    def _poll(self, now_s: float, end_s: float | None) -> Generator[Effect, Outcome, None]:
+    def _poll(self, now_s: float, end_s: float | None) -> Generator[Effect, Outcome]:
         """Receive until `end_s` or the next probe deadline. Probe an idle node, and leave one that does not reply.
 
         The probe timers persist across calls, so that many short polls also detect a hung node.
@@ -207,7 +207,7 @@ class Listener:
             return str(refusal)
         return self._lost if self._slot.address is None else None
 
-    def _process(self, outcome: Outcome) -> Generator[Effect, Outcome, None]:
+    def _process(self, outcome: Outcome) -> Generator[Effect, Outcome]:
         """Process received replies and a broken connection."""
         answers = outcome.answers if isinstance(outcome, Broken) else outcome or []
         if answers:

@@ -544,7 +544,7 @@ def _match(pieces: list[bytes], most: int, requests: list[list[bytes]]) -> tuple
                 at += 2
             requests.append(arguments)
             begin = stop
-    except (KeyError, IndexError):
+    except KeyError, IndexError:
         return begin, False
     return begin, True
 

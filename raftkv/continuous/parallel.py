@@ -29,7 +29,7 @@ class _NotConnected(Exception):
 
 def in_parallel(
     location: Location, request: Callable[[Location, _Item], _Result], items: Sequence[_Item]
-) -> Generator[_Result, None, None]:
+) -> Generator[_Result]:
     """Yield the result of `request` for each of `items`, in order. At most two for each thread wait in memory."""
     threads = min(THREADS, len(items) // (1 if str(location).startswith("s3://") else _ITEMS_PER_THREAD))
     if threads < 2:

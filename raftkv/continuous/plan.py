@@ -177,7 +177,7 @@ def _plan_place(log: Log, place: Place) -> Plan:
     try:
         piece = _piece_with(log, place)
         plan = follow_parents(log, piece, place)
-    except (Break, OtherKey):
+    except Break, OtherKey:
         if base is None:
             raise
         return _only(base)

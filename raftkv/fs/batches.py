@@ -54,7 +54,7 @@ class Batch:
         if len(changes) > 1:
             try:
                 commit_changes(self._store, changes, are_independent=True)
-            except (OSError, ReplyError):
+            except OSError, ReplyError:
                 pass
             else:
                 return

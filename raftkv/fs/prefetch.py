@@ -27,7 +27,7 @@ def _pages(read: Read, paths: Sequence[str]) -> Iterator[Contents]:
 def _look_up(locations: list[str], draft: Draft) -> Contents:
     try:
         draft.load(locations, with_parents=False)
-    except (OSError, ReplyError):
+    except OSError, ReplyError:
         return [None] * len(locations)
     return [None if (entry := draft.get(one)) is None else draft.content(one, entry) for one in locations]
 

@@ -34,7 +34,7 @@ def _members(client: Client[Any]) -> set[str]:
     """Return the client addresses of all nodes, if the user may ask for them."""
     try:
         nodes = [node for _, _, *group in _slots(client.in_bytes()) for node in group if node[1]]
-    except (ReplyError, ValueError):
+    except ReplyError, ValueError:
         return set()
     return {str(Address(host.decode(), port)) for host, port, *_ in nodes}
 

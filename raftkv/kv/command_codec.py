@@ -86,7 +86,7 @@ def unknown_tag(data: bytes, classes: Iterable[type[Command]]) -> int | None:
     """
     try:
         commands = _tags_decoder.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
     known = {each.__struct_config__.tag for each in classes}
     return next((command.tag for command in commands if command.tag not in known), None)

@@ -52,7 +52,7 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
     except Misrouted:
         changes.rollback()
         raise
-    except (RaftkvError, TooSlowForLoop, MemoryError, RecursionError, OSError):
+    except RaftkvError, TooSlowForLoop, MemoryError, RecursionError, OSError:
         raise
     except Exception as error:
         # A bug in a command occurs on every replica alike, so it becomes an ordinary error reply and the cluster keeps
@@ -63,7 +63,7 @@ def apply_one(command: Read | Write, changes: Changes) -> Reply:
     if changes.observer is not None:
         try:
             changes.observer.applied(changes, command, reply)
-        except (RaftkvError, MemoryError, OSError):
+        except RaftkvError, MemoryError, OSError:
             raise
         except Exception as error:  # other replicas may have no observer, so its bug must not change the reply
             changes.faults.append(error)

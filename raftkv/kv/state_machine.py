@@ -603,7 +603,7 @@ class KvMachine:
             self._client_sessions = Sessions(self._store, limits, CLIENT_SESSIONS)
         return Applied([], pushed=None)
 
-    def _run_group_work(self, entry: _Entry, changes: ShardedChanges) -> Generator[ApplyPhase, None, None]:
+    def _run_group_work(self, entry: _Entry, changes: ShardedChanges) -> Generator[ApplyPhase]:
         """Run the work that is due in a sharded group, and continue its sweep."""
         if changes.shards.is_paused:
             return
@@ -689,7 +689,7 @@ class KvMachine:
             changes.observer = self._observer()
         return _Entry(index, clock_ms, sessions_ms, offsets, before, changes, scripts, capacity, sessions, clients)
 
-    def _pay_debt(self, entry: _Entry) -> Generator[ApplyPhase, None, None]:
+    def _pay_debt(self, entry: _Entry) -> Generator[ApplyPhase]:
         """Run the work that is due, with limits that are higher by the debt of the previous entry."""
         changes = entry.changes
         changes.debt = self._debt
@@ -969,7 +969,7 @@ def _read(command: Command, keys: Keyspace, faults: deque[Exception]) -> Reply:
         return read.read(keys)
     except CommandError as error:
         return error.failure
-    except (RaftkvError, TooSlowForLoop, MemoryError, OSError):
+    except RaftkvError, TooSlowForLoop, MemoryError, OSError:
         raise
     except Exception as error:
         faults.append(error)

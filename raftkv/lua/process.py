@@ -304,7 +304,7 @@ class LuaProcess:
     def _result(self, payload: bytes) -> Reply:
         try:
             return _reply_of(msgspec.msgpack.decode(payload))
-        except (msgspec.DecodeError, ValueError, TypeError, RecursionError):
+        except msgspec.DecodeError, ValueError, TypeError, RecursionError:
             self._abort(_MALFORMED)
 
     # The child.

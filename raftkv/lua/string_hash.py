@@ -23,13 +23,6 @@ _STEP = re.compile(
     re.DOTALL,
 )
 _COPIES = {
-    "1de3539d00d8b6647c963e7b7f07be9182fd89c51eec5b2b078bf7b012dcf546": 5,  # lupa 2.8, Python 3.11, Linux on x86-64
-    "c00154e223d77f88c9ecf60e3814eac376ac4215b7a4919bfe92b6e9940849d1": 3,  # lupa 2.8, Python 3.12, Linux on x86-64
-    "00fa7d1c9d037f016ea507cbaa11d50421738a5624db9329bd4f86d832c4e8f0": 3,  # lupa 2.8, Python 3.13, Linux on x86-64
-    "5fdd49c0ed762bed0a8ddaf662de8c2f4bf4f004a3fc4d13278489ef44892e40": 3,  # lupa 2.8, Python 3.14, Linux on x86-64
-    "13851b26f165fbefd6c7806840c05adda52b554d4cd3aaaf8d23932e7225723f": 5,  # lupa 2.9, Python 3.11, Linux on x86-64
-    "804e1a6799872b9e50e752240a5ea93fac726601f74558fc8172b71e2dc61221": 3,  # lupa 2.9, Python 3.12, Linux on x86-64
-    "8b40a8517de49665385a5c52a6c78e5ae29510ac4b46f58dbd797d2d7d707778": 3,  # lupa 2.9, Python 3.13, Linux on x86-64
     "b449c0a0e13b2eef98b244737064eff041dd91f63b43b9e6506cdcfdca742230": 3,  # lupa 2.9, Python 3.14, Linux on x86-64
 }
 """By the SHA-256 of the library: how often it has the code of `luaS_newlstr`, which the compiler inlines."""
@@ -51,7 +44,7 @@ def hash_whole_strings(library: str) -> bool:
         with open("/proc/self/maps", "rb") as maps:
             rows = [line.rstrip(b"\n").split(maxsplit=5) for line in maps]
         [span] = [row[0] for row in rows if row[1] == b"r-xp" and row[5:] == [os.fsencode(os.path.realpath(library))]]
-    except (ImportError, OSError, ValueError):
+    except ImportError, OSError, ValueError:
         return False
     start, end = (int(address, 16) for address in span.split(b"-"))
     operands = [start + found.start(1) for found in _STEP.finditer(ctypes.string_at(start, end - start))]

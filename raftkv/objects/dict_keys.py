@@ -38,7 +38,7 @@ def sought_field(key: object) -> bytes | None:
     """Encode `key` for a lookup, or return None if it cannot be in a dict."""
     try:
         field = key.encode() if type(key) is str else to_field(key)
-    except (UnicodeEncodeError, InvalidRequest):
+    except UnicodeEncodeError, InvalidRequest:
         return None
     return field if len(field) <= MAX_NAME_BYTES else None
 

@@ -19,7 +19,7 @@ from raftkv.errors import CannotListen
 from raftkv.net.addresses import await_addresses, enable_keepalive, is_numeric, listen_hosts, resolved, set_option
 from raftkv.server.settings import Address, flag
 
-_LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; Python's socket module has no name for it before 3.12
+_LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; a Python that was built with old headers lacks it
 
 LOOKUP_SECONDS = 120.0
 """The timeout for resolving an address to listen at."""

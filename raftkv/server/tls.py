@@ -188,5 +188,5 @@ def _trial(accepting: ssl.SSLContext, dialing: ssl.SSLContext, host: str | None)
     for side in (dialer, acceptor) * _TRIAL_ROUNDS:
         with suppress(ssl.SSLWantReadError):
             side.do_handshake()
-    # The public method exists only since Python 3.13, and does not decode the certificates.
+    # The public method does not decode the certificates.
     return [one.get_info() for one in dialer._sslobj.get_verified_chain()]  # type: ignore[attr-defined]

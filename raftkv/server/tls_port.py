@@ -217,7 +217,7 @@ class _Accepted(TlsStream):
         self._port.refused(self, reason)
         try:
             self.tcp.write_eof()
-        except (OSError, RuntimeError):  # the connection is already broken
+        except OSError, RuntimeError:  # the connection is already broken
             self.drop()
 
     def _restart_timer(self) -> None:

@@ -50,7 +50,7 @@ def run_one(seed: int, subset: PlanSubset) -> Result:
 
 def run_seeds(
     seeds: Sequence[int], jobs: int = 1, subset: PlanSubset | None = None, go_on: bool = False
-) -> Generator[Result, None, None]:
+) -> Generator[Result]:
     """Yield the result of each seed in order. Stop after the first failure, unless `go_on` is set."""
     part = subset or PlanSubset()
     results: Iterator[Result] = (

@@ -45,7 +45,7 @@ class ChangeCounter:
         try:
             with path.open("rb") as file:
                 counter = cls(file.fileno(), mmap.ACCESS_READ)
-        except (OSError, ValueError):  # ValueError: the file is too short
+        except OSError, ValueError:  # ValueError: the file is too short
             return None
         return counter if counter.numbers[1] == socket_identity else None
 

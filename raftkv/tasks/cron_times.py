@@ -61,7 +61,7 @@ class CronTimes:
     def __init__(self, expression: str, zone: str) -> None:
         try:
             self._zone: tzinfo = UTC if zone == "UTC" else ZoneInfo(zone)
-        except (ZoneInfoNotFoundError, ValueError, TypeError, OSError):
+        except ZoneInfoNotFoundError, ValueError, TypeError, OSError:
             raise InvalidSettings(f"there is no time zone {zone!r}; use a name such as 'Europe/Berlin'") from None
         expression = expand_nickname(expression)
         try:

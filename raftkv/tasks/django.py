@@ -14,8 +14,8 @@ import inspect
 import os
 import re
 import socket
-import sys
 import traceback
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib import import_module
@@ -183,12 +183,8 @@ class Backend(_BaseBackend):  # type: ignore[misc]
 
 def _check_call(task: Any, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
     """Raise `TypeError` unless the task's function takes these arguments."""
-    if sys.version_info >= (3, 14):  # annotations are lazy, and may name types that only type checkers import
-        from annotationlib import Format
-
-        signature = inspect.signature(task.func, annotation_format=Format.STRING)
-    else:
-        signature = inspect.signature(task.func)
+    # Annotations may name types that only type checkers import.
+    signature = inspect.signature(task.func, annotation_format=Format.STRING)
     signature.bind(*[None] * task.takes_context, *args, **kwargs)
 
 

@@ -65,7 +65,7 @@ def text(data: bytes) -> str:
 def _untyped(payload: bytes | None) -> Any:
     try:
         return None if payload is None else msgspec.msgpack.decode(payload)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return payload
 
 

@@ -247,7 +247,7 @@ def _is_held(own: OwnClient, hold: _Hold) -> bool:
     while True:
         try:
             own.client().run(hold.command("RAFTKV.LOCK.CHECK"))
-        except (Refused, Uncertain):
+        except Refused, Uncertain:
             polling.sleep(RETRY_S)
         except ReplyError as error:
             if error.code not in ("LOCKLOST", "NOPERM"):

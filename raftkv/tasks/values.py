@@ -81,7 +81,7 @@ class ValueCodec:
             else:
                 known = msgspec.msgpack.decode(_encoder.encode(with_defaults(value)))
             return _dropped(msgspec.msgpack.decode(data), known)
-        except (TypeError, ValueError, OverflowError, RecursionError):  # a constructor may store anything in a field
+        except TypeError, ValueError, OverflowError, RecursionError:  # a constructor may store anything in a field
             return None
 
 

@@ -336,7 +336,7 @@ class Links:
             if task is not None:
                 self._connections[task] = (dialer, dialed)
             await _connect(near, self._targets[dialed], self._tls, received, forward, backward)
-        except (OSError, ProtocolError, msgspec.DecodeError, KeyError):
+        except OSError, ProtocolError, msgspec.DecodeError, KeyError:
             near.reset()  # the dialer is not a member, or the target is not listening
         except asyncio.CancelledError:
             near.reset()

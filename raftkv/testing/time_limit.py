@@ -67,8 +67,8 @@ class TimeLimit:
 
 
 def _has_debugger() -> bool:
-    """Return whether pdb traces this thread. From Python 3.14 on, it may use `sys.monitoring` instead."""
-    if sys.version_info >= (3, 14) and sys.monitoring.get_tool(sys.monitoring.DEBUGGER_ID) is not None:
+    """Return whether pdb traces this thread. It may use `sys.monitoring` instead."""
+    if sys.monitoring.get_tool(sys.monitoring.DEBUGGER_ID) is not None:
         return True
     return isinstance(getattr(sys.gettrace(), "__self__", None), bdb.Bdb)
 

@@ -15,7 +15,7 @@ MAX_FILE_BYTES: Final = 64 << 10
 MAX_KEY_PARTS: Final = 64
 """tomllib needs memory in proportion to the square of the number of parts in a dotted key."""
 _MAX_NAME_LETTERS: Final = 64
-_KEY_PART: Final = r"""(?:[\w-]++|'[^'\n]*+'|"(?>(?:[^"\\\n]|\\.)*)")"""
+_KEY_PART: Final = r"""(?:[\w-]++|'[^'\n]*+'|"(?:[^"\\\n]|\\.)*+")"""
 _LONG_KEY: Final = re.compile(rf"(?:\.[ \t]*+{_KEY_PART}[ \t]*+){{{MAX_KEY_PARTS}}}")
 
 

@@ -119,7 +119,7 @@ def renewed(authority: Credentials, text: str, days: int) -> tuple[bytes, dateti
     try:
         old = x509.load_pem_x509_certificate(found[0].encode())
         old.verify_directly_issued_by(ca)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return None
     if old.subject == ca.subject:
         return None

@@ -153,7 +153,7 @@ class Program:
         self.slot = core.slot()
         self.connection = Connection(nodes)
 
-    def steps(self, calls: int) -> Generator[None, None, None]:
+    def steps(self, calls: int) -> Generator[None]:
         """All calls, a step at a time; now and then one is cancelled."""
         rng = self.nodes.rng
         for _ in range(calls):

@@ -114,7 +114,7 @@ def test_a_second_interrupt_gives_back_no_connection_with_an_answer_to_come() ->
     """Ctrl-C again, while the call is being ended."""
     pool = pool_of(1)
 
-    def interrupted() -> Generator[Effect, Outcome, None]:
+    def interrupted() -> Generator[Effect, Outcome]:
         try:
             yield Pause(-1)  # which raises an error that no call expects
         finally:

@@ -61,7 +61,7 @@ class Program:
                 made.append(read(as_string_or_none, "GET", self.own))
         return made
 
-    def steps(self) -> Generator[None, None, None]:
+    def steps(self) -> Generator[None]:
         """All calls, a step at a time. Now and then one is cancelled, and what it asked for may happen."""
         for _ in range(CALLS):
             commands = self.commands()

@@ -56,19 +56,16 @@ def _find_python(*directories: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run([ROOT / ".ci/find-python"], env=environment, capture_output=True, text=True, timeout=30)
 
 
-@pytest.mark.parametrize(
-    ("minor", "chosen"), [(10, "python3.13"), (11, "python3"), (14, "python3"), (15, "python3.13")]
-)
-def test_make_prefers_python3_and_then_the_newest_supported_python(tmp_path: Path, minor: int, chosen: str) -> None:
+@pytest.mark.parametrize(("minor", "chosen"), [(13, "python3.14"), (14, "python3"), (15, "python3.14")])
+def test_make_prefers_python3_if_it_can_run_a_node(tmp_path: Path, minor: int, chosen: str) -> None:
     _python(tmp_path / "python3", minor)
-    _program(tmp_path / "python3.14", "exit 127")  # as pyenv's shim of a version that is not selected
-    _python(tmp_path / "python3.13", 13)
-    _python(tmp_path / "python3.12", 12)
-    assert _find_python(tmp_path).stdout == f"{tmp_path / chosen}\n"
+    _program(tmp_path / "shims/python3.14", "exit 127")  # as pyenv's shim of a version that is not selected
+    _python(tmp_path / "python3.14", 14)
+    assert _find_python(tmp_path / "shims", tmp_path).stdout == f"{tmp_path / chosen}\n"
 
 
 def test_make_finds_a_python3_later_on_the_path(tmp_path: Path) -> None:
-    new, old = _python(tmp_path / "new/python3", 15), _python(tmp_path / "my programs/python3", 12)
+    new, old = _python(tmp_path / "new/python3", 15), _python(tmp_path / "my programs/python3", 14)
     assert _find_python(new.parent, old.parent).stdout == f"{old}\n"
 
 
@@ -91,5 +88,5 @@ def test_make_installs_nothing_for_a_python_that_cannot_run_a_node(tmp_path: Pat
         command.append(f"PYTHON={python}")
     done = subprocess.run(command, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=30)
     assert done.returncode == 2
-    assert f"need Python 3.11 to 3.14, but {python} is Python 3.15.0" in done.stderr
+    assert f"need Python 3.14, but {python} is Python 3.15.0" in done.stderr
     assert not (tmp_path / "venv/runtime.txt").exists()

@@ -116,7 +116,7 @@ class Cluster:
             return Admin(self.address(name) if name else ",".join(map(self.address, self.running()))).status(
                 timeout_s=5.0
             )
-        except (Unreachable, ReplyError):
+        except Unreachable, ReplyError:
             return None
 
     def wait_for_leader(self, *, but_not: str | None = None) -> str:
@@ -133,7 +133,7 @@ class Cluster:
         try:
             with self.connect(name) as connection:
                 return connection.call("SET", "probe", "1") == b"OK"
-        except (Unreachable, ReplyError):
+        except Unreachable, ReplyError:
             return False
 
     def followers(self) -> list[str]:

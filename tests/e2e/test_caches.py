@@ -219,7 +219,7 @@ def test_a_cache_whose_node_is_killed_works_again_when_it_is_back(cluster: Clust
     def back(get: Getter) -> bool:
         try:
             return get("k") == 5
-        except (redis.RedisError, ConnectionInterrupted):
+        except redis.RedisError, ConnectionInterrupted:
             return False
 
     for _, get in found:

@@ -14,7 +14,7 @@ from tests.waiting import run_program
 
 PYTHON = os.environ.get("CLIENT_PYTHON")
 PROGRAMS = Path(__file__).with_name("programs")
-REFUSAL = "is not available for it. Use Python 3.11 to 3.14"
+REFUSAL = "is not available for it. Use Python 3.14"
 IMPORT_EVERYTHING = """
 import importlib, pkgutil, raftkv, raftkv_cli
 for package in (raftkv, raftkv_cli):

@@ -76,7 +76,7 @@ class DevelopmentCluster:
         try:
             with DirectConnection(self.address) as connection:
                 return connection.call("SET", "probe", "1") == b"OK"
-        except (Unreachable, ReplyError):
+        except Unreachable, ReplyError:
             return False
 
     def kill(self) -> None:

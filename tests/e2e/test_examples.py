@@ -118,7 +118,7 @@ def test_a_job_runs_once_in_each_period(tmp_path: Path) -> None:
         def leader() -> str | None:
             try:
                 return Admin(f"{HOST}:{base}").status().leader
-            except (Unreachable, ReplyError):
+            except Unreachable, ReplyError:
                 return None
 
         name = wait_until("a leader", leader, DEADLINE_SECONDS)

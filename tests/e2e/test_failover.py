@@ -194,7 +194,7 @@ def try_set(cluster: Cluster, name: str, key: str, value: str) -> bool:
     try:
         with cluster.connect(name) as connection:
             return connection.call("SET", key, value) == b"OK"
-    except (ReplyError, Unreachable):
+    except ReplyError, Unreachable:
         return False
 
 

@@ -71,7 +71,7 @@ def test_a_cluster_client_lives_through_the_loss_of_the_leader(cluster: Cluster)
         def goes_on() -> bool:
             try:
                 return client.set("after", "2") is True
-            except (redis.ConnectionError, redis.exceptions.RedisClusterException, redis.ResponseError):
+            except redis.ConnectionError, redis.exceptions.RedisClusterException, redis.ResponseError:
                 return False
 
         cluster.wait("the cluster client to find the new leader", goes_on)

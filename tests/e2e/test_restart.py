@@ -100,7 +100,7 @@ def holds(cluster: Cluster, name: str, key: str, value: str) -> bool:
     """Whether the node `name` serves, from its own state, `value` for `key`."""
     try:
         return cluster.read_locally(name, key) == value.encode()
-    except (ReplyError, Unreachable):
+    except ReplyError, Unreachable:
         return False
 
 

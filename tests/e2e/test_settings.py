@@ -47,7 +47,7 @@ def wait_for(directory: Path, address: str) -> None:
         try:
             with DirectConnection(address) as connection:
                 return connection.call("SET", "probe", "1") == b"OK"
-        except (Unreachable, ReplyError):
+        except Unreachable, ReplyError:
             return False
 
     wait_until(f"a write; the log is\n{(directory / 'node.log').read_text()}", takes_writes, DEADLINE_SECONDS)

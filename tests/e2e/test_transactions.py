@@ -50,7 +50,7 @@ class Transfers:
                     while not self._ended.is_set():
                         count += 1
                         self._transfer(client, f"{self.name}:{count}")
-                except (redis.ConnectionError, redis.TimeoutError, redis.ResponseError, redis.WatchError):
+                except redis.ConnectionError, redis.TimeoutError, redis.ResponseError, redis.WatchError:
                     self._ended.wait(0.05)
                 finally:
                     client.close()
@@ -76,7 +76,7 @@ class Transfers:
                     raise redis.ConnectionError from error
                 self.conflicts += 1
                 return
-            except (redis.ConnectionError, redis.TimeoutError):
+            except redis.ConnectionError, redis.TimeoutError:
                 self.uncertain.append(transfer)
                 raise
             except redis.ResponseError as error:

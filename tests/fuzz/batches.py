@@ -59,7 +59,7 @@ def machine() -> tuple[KvMachine, MemoryRows]:
 def _count(encoded: bytes) -> int:
     try:
         return len(decode_logged(encoded))
-    except (ProtocolError, RecursionError):
+    except ProtocolError, RecursionError:
         return 0
 
 
@@ -67,7 +67,7 @@ def _bytes_to_make(payload: bytes) -> int:
     """Return the length of the strings that SETRANGE and SETBIT create, which can far exceed the commands' size."""
     try:
         writes = [write for group in decode_batch(payload).session_batches for write in decode_logged(group.commands)]
-    except (ProtocolError, RecursionError, ValueError):
+    except ProtocolError, RecursionError, ValueError:
         return 0
     return sum(min(write.offset, MAX_STRING_BYTES) for write in writes if isinstance(write, SetRange | SetBit))
 
@@ -95,7 +95,7 @@ def apply(payload: bytes) -> None:
         size = len(payload)
         peak_bytes = 300_000 + 400 * size + 5 * _bytes_to_make(payload)
         applied = bounded(payload, lambda: made.apply(2, 1, payload), steps=4000 + 300 * size, peak_bytes=peak_bytes)
-    except (InvariantBroken, UnknownFormat):
+    except InvariantBroken, UnknownFormat:
         expect((made.position, dict(rows.scan(b"", b"\xff"))) == before, "a refused entry left something behind")
         return
     expect(not applied.faults, f"a command failed inside: {applied.faults}")
@@ -120,7 +120,7 @@ def read(encoded: bytes) -> None:
     """Execute reads, encoded as in a transaction."""
     try:
         wanted = decode_members(encoded)
-    except (ProtocolError, RecursionError):
+    except ProtocolError, RecursionError:
         return
     made, _ = machine()
     again = encode_commands(wanted)
@@ -149,7 +149,7 @@ def replies(encoded: bytes) -> None:
             steps=500 + 20 * len(encoded),
             peak_bytes=50_000 + 200 * len(encoded),
         )
-    except (ProtocolError, StateDamaged):
+    except ProtocolError, StateDamaged:
         return
     again = encode_replies(found)
     expect(encode_replies(decode_replies(again)) == again, "replies do not survive their encoding")

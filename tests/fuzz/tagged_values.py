@@ -19,7 +19,7 @@ def run(data):
         JsonValues(dict[int, list[float]]).decode(tagged_json.PREFIX + data)
     try:
         again = tagged_json.encode(tagged_json.decode(data))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     expect(tagged_json.encode(tagged_json.decode(again)) == again, "a value does not survive its encoding")
 

@@ -76,9 +76,7 @@ class Detector(Protocol):
         """Search the unmodified product in `BASELINE_EXAMPLES` examples."""
 
 
-def _first(
-    findings: Generator[Finding, None, None], expects: Callable[[str], bool] = lambda rule: True
-) -> Finding | None:
+def _first(findings: Generator[Finding], expects: Callable[[str], bool] = lambda rule: True) -> Finding | None:
     """Return the first expected finding, or else the first finding.
 
     A bug often breaks several checks. Which of them a seed reaches first changes with unrelated code, so an
@@ -119,7 +117,7 @@ class Simulations:
     def find(self, max_examples: int) -> Finding | None:
         return _first(self._findings(max_examples), self.expects)
 
-    def _findings(self, max_examples: int) -> Generator[Finding, None, None]:
+    def _findings(self, max_examples: int) -> Generator[Finding]:
         with pytest.MonkeyPatch.context() as patch:
             self.setup(patch)
             if (
@@ -154,7 +152,7 @@ class Splits(Simulations):
     rules: tuple[str, ...] = ("linearizable", "replies")
     name: str = "simulated splits"
 
-    def _findings(self, max_examples: int) -> Generator[Finding, None, None]:
+    def _findings(self, max_examples: int) -> Generator[Finding]:
         for seed in range(1, max_examples + 1):
             try:
                 SplitCluster(seed).run()
@@ -242,7 +240,7 @@ class RouterRuns:
     def find(self, max_examples: int) -> Finding | None:
         return _first(self._findings(max_examples), self.expects)
 
-    def _findings(self, max_examples: int) -> Generator[Finding, None, None]:
+    def _findings(self, max_examples: int) -> Generator[Finding]:
         for seed in range(max_examples):
             if wrong := Cluster().run(random_schedule(Random(seed), 600)):
                 yield Finding(wrong[0], seed + 1, wrong[0])

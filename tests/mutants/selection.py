@@ -31,7 +31,7 @@ def changed_files(base: str, root: Path = ROOT) -> set[Path] | None:
     command = ["git", "diff", "--name-only", "--relative", "-z", "--end-of-options", base, "--"]
     try:
         done = subprocess.run(command, cwd=root, capture_output=True, check=True, encoding="utf-8")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     return {root / name for name in done.stdout.split("\0") if name}
 

@@ -83,5 +83,5 @@ def sharer(make_node):
 def accepts_writes(node):
     try:
         return node.client.within(1).set("colour", "blue")
-    except (raftkv.Unavailable, raftkv.Uncertain):
+    except raftkv.Unavailable, raftkv.Uncertain:
         return False

@@ -20,7 +20,7 @@ class Field:
     """A field whose `kind` is a leaf's name or a record, held in `container`. `default` seeds its default."""
 
     name: str
-    kind: "str | tuple[Field, ...]"
+    kind: str | tuple[Field, ...]
     container: str = "none"
     default: int = 0
 
@@ -147,7 +147,7 @@ def missing(record, written, found):
             continue
         try:
             kept = get(found, field.name)
-        except (KeyError, AttributeError):
+        except KeyError, AttributeError:
             kept = default_of(field)
         if isinstance(field.kind, str):
             if (sorted(given) != sorted(kept)) if isinstance(given, list | set) else given != kept:

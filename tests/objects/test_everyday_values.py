@@ -239,7 +239,7 @@ def test_a_set_takes_and_finds_the_keys_of_a_dict(node):
 @dataclass
 class Tree:
     words: Counter[str]
-    children: "OrderedDict[str, Tree]"
+    children: OrderedDict[str, Tree]
 
 
 def reordered(items):

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -135,7 +136,7 @@ def insert():
 @pytest.fixture
 def uwsgi(tmp_path):
     """The command that serves an application with a node, in two workers."""
-    path = shutil.which("uwsgi_python{}{}".format(*sys.version_info)) or pytest.skip("uWSGI is not installed")
+    path = shutil.which("uwsgi", path=Path(sys.executable).parent) or pytest.skip("uWSGI is not installed")
     (tmp_path / "web.py").write_text(
         USES_LUA + "def application(request, respond):\n    respond('200 OK', [])\n    return [insert().encode()]\n"
         "import atexit, time\natexit.register(time.sleep, 2)  # the node's periodic work goes on meanwhile\n"

@@ -14,7 +14,7 @@ from raftkv.tasks.signature import Signature
 
 @dataclass
 class Link:
-    inner: "Link | None"
+    inner: Link | None
 
 
 WRAPPERS = {

@@ -337,7 +337,7 @@ class Scenario:
         """Call `action`, which the core may reject."""
         try:
             action()
-        except (Refused, InvalidRequest):
+        except Refused, InvalidRequest:
             pass
         finally:
             node.settle()

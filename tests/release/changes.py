@@ -17,5 +17,5 @@ def differs_beyond_version(root, directory, commit, old_version, new_version):
             for name in names
             if name
         )
-    except (OSError, subprocess.CalledProcessError):  # also for a file that was added or removed
+    except OSError, subprocess.CalledProcessError:  # also for a file that was added or removed
         return True

@@ -36,7 +36,7 @@ def shortfalls(reports):
 def read(path):
     try:
         return json.loads(path.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         sys.exit(f"there is no complete {path.name}; run its job first")
 
 

@@ -51,7 +51,7 @@ class Directory:
     owed: Position = NOTHING
     needs_flag: bool = False
     blind_excuse: str = ""
-    source: "Copy | None" = None
+    source: Copy | None = None
     alarm_code: str = ""
     is_trusted: bool = False
     remembers: dict = field(default_factory=dict)

@@ -66,7 +66,7 @@ def push_impatiently(client, push, key, done):
             with suppress(Refused):
                 push(key, number)
                 acknowledged.add(number)
-        except (Uncertain, TimeoutError):
+        except Uncertain, TimeoutError:
             uncertain.add(number)
     stored = [*map(int, client.lrange(key, 0, -1))]
     assert len(stored) == len({*stored})

@@ -121,7 +121,7 @@ def _parse_options(args: Sequence[bytes]) -> dict[bytes, bytes]:
 def _parse_ids(data: bytes) -> tuple[bytes, ...]:
     try:
         ids = _ids.decode(bounded(data, "AFTER", _MAX_IDS_BYTES))
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         fail(f"AFTER must be a JSON array of at most {MAX_PARENTS} task ids")
     return tuple(parse_name(each.encode(), "a parent's id") for each in ids)
 

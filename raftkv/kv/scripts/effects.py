@@ -126,7 +126,7 @@ def fitting_effects(batch: Batch, digest: bytes, term: int) -> tuple[Effects, li
     try:
         effects = _decode(data[_HASH_BYTES:])
         return effects, [decode_replies(replies.encoded) for replies in effects.replies]
-    except (msgspec.DecodeError, ProtocolError):
+    except msgspec.DecodeError, ProtocolError:
         return None
 
 

@@ -178,7 +178,7 @@ class Replay(Scripts):
             [result] = decode_replies(record.result)
         except CommandError:
             self._defer(changes)
-        except (ProtocolError, ValueError):
+        except ProtocolError, ValueError:
             stop_at_unknown(record.calls, families.COMMANDS, changes.version)
             self._defer(changes)
         if calls.digest() != record.digest:

@@ -90,7 +90,7 @@ class HiddenState:
     def _is_same(self, value: object, before: object) -> bool:
         try:  # the first comparison settles large tables of plain values without copying them
             return [value] == [before] or [self._contents(value, _DEPTH)] == [before]
-        except (TypeError, ValueError, RecursionError):  # arrays have no truth value
+        except TypeError, ValueError, RecursionError:  # arrays have no truth value
             return False
 
     def _contents(self, value: Any, depth: int) -> object:

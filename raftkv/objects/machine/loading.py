@@ -156,6 +156,6 @@ def _has_same_data(machine: MachineBase, state: bytes) -> bool:
     """Return whether `machine` stores the fields of `state` unchanged, as when a record class has replaced a dict."""
     try:
         ours, theirs = msgspec.msgpack.decode(machine.snapshot()), msgspec.msgpack.decode(state)
-    except (TypeError, ValueError, RecursionError):  # see `dropped_part`
+    except TypeError, ValueError, RecursionError:  # see `dropped_part`
         return False
     return bool(theirs.items() <= ours.items())

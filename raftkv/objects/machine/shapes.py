@@ -154,7 +154,7 @@ def dropped_part(stored: bytes, decoded: bytes, *, elements: bool = False) -> st
         pairs = [("", msgspec.msgpack.decode(stored), msgspec.msgpack.decode(decoded))]
     except TypeError:  # records as the keys of a dict cannot be decoded without their type
         return None
-    except (ValueError, RecursionError):  # the typed decoder has skipped that part
+    except ValueError, RecursionError:  # the typed decoder has skipped that part
         return "(malformed)"
     while pairs:
         path, theirs, ours = pairs.pop()

@@ -213,7 +213,7 @@ class MachineState:
         self._hidden.remember(self.machine)
         try:
             value = _run_at_fixed_depth(method, self.machine, arguments)
-        except (MemoryError, KeyboardInterrupt):  # local to this process, so not a deterministic outcome
+        except MemoryError, KeyboardInterrupt:  # local to this process, so not a deterministic outcome
             raise
         except BaseException as error:  # if it propagated, this record would stop every process that replays it
             self._roll_back()
@@ -407,7 +407,7 @@ class MachineState:
             self._state_bytes = len(self.machine.snapshot())
             self._digested_bytes += self._state_bytes
             return state_digest(self.machine)
-        except (TypeError, ValueError, OverflowError, RecursionError):  # it cannot be saved, which `_save` reports
+        except TypeError, ValueError, OverflowError, RecursionError:  # it cannot be saved, which `_save` reports
             return None
 
     @property
@@ -543,7 +543,7 @@ class MachineState:
     def _serialised(self) -> bytes | None:
         try:
             return self.machine.snapshot()
-        except (TypeError, ValueError, OverflowError, RecursionError):  # it cannot be saved, which `_save` reports
+        except TypeError, ValueError, OverflowError, RecursionError:  # it cannot be saved, which `_save` reports
             return None
 
     def _check_unchanged(self, query: str, before: bytes) -> None:

@@ -70,5 +70,5 @@ class ReplSet(batteries.ReplSet):  # type: ignore[misc]  # pysyncobj has no type
 def _canonical(member: object) -> bytes:
     try:
         return b"0" + comparable(member)
-    except (TypeError, OverflowError):
+    except TypeError, OverflowError:
         return b"1" + pickled(member, 2)  # protocol 2 is the same in every Python version

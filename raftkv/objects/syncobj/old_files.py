@@ -64,7 +64,7 @@ def read_files(journal: Path | None, dump: Path | None, methods: Sequence[str], 
     """
     try:
         left = _read(journal, dump, methods, newest)
-    except (InvalidRequest, OSError):
+    except InvalidRequest, OSError:
         raise
     except Exception as error:  # a truncated file or a pickle may raise anything
         hint = (

@@ -173,7 +173,7 @@ class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no type
         """Stop the object. With `autoTick`, this returns at once; use `destroy_synchronous` to wait."""
         self.__destroy_steps.add("destroy")
         if self.conf.autoTick:
-            with suppress(RuntimeError):  # from Python 3.12, an atexit handler cannot start a thread
+            with suppress(RuntimeError):  # an atexit handler cannot start a thread
                 threading.Thread(target=self.__shut_down, name="syncobj-destroy", daemon=True).start()
                 return
         self.__shut_down()

@@ -65,7 +65,7 @@ async def refusal(core: ClientProtocol, commands: Sequence[AnyCommand], send: Se
 async def _is_harmless(risk: Risk, send: Send | None) -> bool:
     try:
         return send is not None and not await would_change(risk.key, risk.writes, risk.seen, send)
-    except (InvalidRequest, ReplyError):  # the user may not read the object, or it has another type
+    except InvalidRequest, ReplyError:  # the user may not read the object, or it has another type
         return False
 
 

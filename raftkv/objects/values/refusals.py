@@ -95,7 +95,7 @@ def locate_in_models(value: object, validate: Callable[[object], object]) -> Uns
     """Return the refusal of the innermost field that Pydantic cannot serialize. Its own error names no field."""
     try:
         parts = list(walk(validate(value)))
-    except (TypeError, ValueError):  # a validation error does name the field
+    except TypeError, ValueError:  # a validation error does name the field
         return None
     model: Any
     for path, model in reversed(parts):

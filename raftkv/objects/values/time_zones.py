@@ -25,7 +25,7 @@ def has_rules(value: datetime | time) -> bool:
     zone = value.tzinfo
     try:
         return zone is not None and zone.utcoffset(None) is None
-    except (AttributeError, TypeError):  # a zone that needs the date
+    except AttributeError, TypeError:  # a zone that needs the date
         return True
 
 

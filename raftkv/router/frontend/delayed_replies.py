@@ -199,6 +199,6 @@ def sleep_argument(args: Sequence[bytes]) -> int:
     """Parse the seconds of DEBUG SLEEP into milliseconds. An invalid number means 0, as in Redis."""
     try:
         seconds = float(args[0])
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return 0
     return int(min(seconds * 1000, INT64_MAX >> 1)) if seconds > 0 else 0

@@ -18,7 +18,7 @@ _MAX_SOURCE_BYTES: Final = 16 << 10
 _MAX_DEPTH: Final = 12
 _MAX_TARGET_TOKENS: Final = 64
 _TOKEN: Final = re.compile(
-    rb"""(?:--)?\[(=*)\[.*?(?:\]\1\]|\Z)|--[^\n\r]*|(["'])(?:\\.|(?!\2).)*\2?|\d[\w.]*|\w+|[=~<>]=|\.{2,3}|\S""",
+    rb"""(?:--)?\[(=*)\[.*?(?:\]\1\]|\Z)|--[^\n\r]*|(["'])(?:\\.|(?!\2).)*+\2?|\d[\w.]*|\w+|[=~<>]=|\.{2,3}|\S""",
     re.DOTALL,
 )
 _NAME: Final = re.compile(rb"[A-Za-z_]\w*")

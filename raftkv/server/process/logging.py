@@ -55,7 +55,7 @@ def _is_journal(file: IO[str]) -> bool:
     """Return whether systemd has connected `file` to its journal. The variable alone may be inherited."""
     try:
         found = os.fstat(file.fileno())
-    except (OSError, ValueError):  # it has no file descriptor
+    except OSError, ValueError:  # it has no file descriptor
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{found.st_dev}:{found.st_ino}"
 

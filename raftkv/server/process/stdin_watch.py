@@ -20,8 +20,7 @@ def when_input_ends(act: Callable[[], None]) -> None:
         # Avoid sys.stdin's buffer, whose lock the interpreter needs at exit. Use a thread, because event loops cannot
         # watch every kind of pipe on Windows.
         with suppress(OSError):  # a closed terminal raises instead of returning end-of-file
-            if sys.platform != "win32":  # Windows pipes already block, and set_blocking needs Python 3.12 there
-                os.set_blocking(sys.stdin.fileno(), True)
+            os.set_blocking(sys.stdin.fileno(), True)
             while os.read(sys.stdin.fileno(), 4096):
                 pass
         act()

@@ -32,7 +32,7 @@ _NOT_SENT: Final = Failure("CLUSTERDOWN", "the node is down")
 _REFUSALS: Final = ("CLUSTERDOWN", "LOADING", "OVERLOADED", "OOM")
 
 Operation = tuple[str, ...]
-Program = Generator[tuple[SimNode, list[Operation]], Reply, None]
+Program = Generator[tuple[SimNode, list[Operation]], Reply]
 """Yields a node and the requests for a new connection to it, and receives the last one's reply."""
 
 

@@ -256,7 +256,7 @@ def load_offer(disk: Disk, path: str) -> Offer | None:
     try:
         offer = _decoder.decode(unwrap(OFFER_MAGIC, OFFER_VERSION, read_file(disk, file, MAX_OFFER_BYTES)))
         check_offer(offer)
-    except (Damaged, Unreadable, ValueError, RecursionError, UnknownVersion, Corrupt, ProtocolError):
+    except Damaged, Unreadable, ValueError, RecursionError, UnknownVersion, Corrupt, ProtocolError:
         return None
     return offer
 
@@ -278,7 +278,7 @@ def invalidate_on_error(disk: Disk, path: str) -> Iterator[None]:
     """
     try:
         yield
-    except (DiskFull, Corrupt):
+    except DiskFull, Corrupt:
         raise
     except StorageError:
         with contextlib.suppress(StorageError):  # the first error stops the node anyway

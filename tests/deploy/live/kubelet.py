@@ -165,7 +165,7 @@ class Pod(threading.Thread):
         try:
             connection.request("GET", probe["httpGet"]["path"])
             return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         finally:
             connection.close()

@@ -358,7 +358,7 @@ def test_an_argument_is_stored_whole_or_refused():
 
 @dataclass
 class Tree:
-    children: "list[Tree]"
+    children: list[Tree]
 
 
 @pytest.mark.parametrize(

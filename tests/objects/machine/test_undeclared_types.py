@@ -46,12 +46,12 @@ class Pair(NamedTuple):
 
 class Branch(msgspec.Struct, tag=True, array_like=True):
     amount: Decimal
-    rest: "list[Branch]"
+    rest: list[Branch]
 
 
 class LooseBranch(msgspec.Struct, tag="Branch", array_like=True):
     amount: Any
-    rest: "list[LooseBranch]"
+    rest: list[LooseBranch]
 
 
 def reopened(value, declared, new):

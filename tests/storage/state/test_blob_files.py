@@ -153,7 +153,7 @@ def decimal_comma(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[N
     try:
         subprocess.run(["localedef", "-c", "-i", source, tmp_path / "comma"], capture_output=True, check=False)
         locale.setlocale(locale.LC_NUMERIC, "comma")
-    except (OSError, locale.Error):
+    except OSError, locale.Error:
         pytest.skip("localedef cannot build a locale")
     yield
     locale.setlocale(locale.LC_NUMERIC, before)

@@ -308,7 +308,7 @@ def _loses_data(stored: bytes, loaded: bytes) -> bool:
         return True
     try:
         before, after = (parts_by_step(msgpack.decode(data)) for data in (stored, loaded))
-    except (TypeError, ValueError, RecursionError):  # see `dropped_part`
+    except TypeError, ValueError, RecursionError:  # see `dropped_part`
         return False
     pairs = ((value, after.get(step)) for step, value in before.items() if type(value) in SCALARS)
     return any(type(old) is type(new) and repr(old) != repr(new) for old, new in pairs)
