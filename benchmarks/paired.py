@@ -9,13 +9,11 @@ from __future__ import annotations
 import math
 import statistics
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
 from raftkv_bench.results import Recorder
-
-_Running = TypeVar("_Running")
 
 _STUDENT_T: Final = {1: 12.71, 2: 4.30, 3: 3.18, 4: 2.78, 5: 2.57, 6: 2.45, 7: 2.36, 9: 2.26, 14: 2.14, 29: 2.05}
 """The two-sided 95% quantiles, by degrees of freedom."""
@@ -39,8 +37,8 @@ def interval(before: Sequence[float], after: Sequence[float]) -> Interval | None
     return Interval(math.exp(mean), math.exp(mean - margin), math.exp(mean + margin))
 
 
-def alternate(
-    burst: Callable[[_Running, Recorder], None], systems: Mapping[str, _Running], recorder: Recorder, pairs: int
+def alternate[Running](
+    burst: Callable[[Running, Recorder], None], systems: Mapping[str, Running], recorder: Recorder, pairs: int
 ) -> None:
     """Run `burst` on each system `pairs` times, in the order A B B A, and record that as one round."""
     order = list(systems)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from raftkv.polling import poll
 
-Found = TypeVar("Found")
 WAIT_SECONDS = 120.0
 
 
@@ -19,7 +17,7 @@ class NotMeasured(Exception):
     """A prerequisite of this measurement is missing. The message names it and says how to get it."""
 
 
-def wait_for(what: str, probe: Callable[[], Found | None], timeout_s: float = WAIT_SECONDS) -> Found:
+def wait_for[Found](what: str, probe: Callable[[], Found | None], timeout_s: float = WAIT_SECONDS) -> Found:
     """Call `probe` until it returns a true value, and return that value.
 
     Raises:

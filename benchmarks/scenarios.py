@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import product
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raftkv_bench.disk_space import shortage
 from raftkv_bench.machine import describe, fsync_ms
@@ -23,7 +23,6 @@ from raftkv_bench.systems.servers import Servers
 
 Measure = Callable[[Path, Recorder], None]
 """One trial. It stores its data in the given empty directory and writes its figures to the recorder."""
-Kind = TypeVar("Kind", bound=Servers)
 
 
 @dataclass(frozen=True)
@@ -62,7 +61,7 @@ class Progress(Protocol):
         """Report what the current trial is doing."""
 
 
-def on(workload: Callable[[Kind, Recorder], None], *systems: type[Kind]) -> dict[str, Measure]:
+def on[Kind: Servers](workload: Callable[[Kind, Recorder], None], *systems: type[Kind]) -> dict[str, Measure]:
     """Return one trial per system. Each starts new servers and runs `workload` on them."""
 
     def trial(system: type[Kind]) -> Measure:

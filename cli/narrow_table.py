@@ -60,4 +60,4 @@ def _wrapped(console: Console, row: Sequence[str], widths: Sequence[int]) -> Ite
         for cell, width in zip(row, widths, strict=True)
     ]
     for parts in zip_longest(*cells, fillvalue=""):
-        yield _GAP.join(map(set_cell_size, parts, widths)).rstrip()
+        yield _GAP.join(map(set_cell_size, parts, widths, strict=False)).rstrip()

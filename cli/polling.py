@@ -15,7 +15,7 @@ class WaitTimeout(Exception):
     """A wait timed out. The message names the condition and the timeout."""
 
 
-def wait_until(what: str, probe: Callable[[], Result | None], timeout_s: float) -> Result:
+def wait_until[Result](what: str, probe: Callable[[], Result | None], timeout_s: float) -> Result:
     """Call `probe` repeatedly and return its first truthy result.
 
     Args:

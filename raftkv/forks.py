@@ -9,18 +9,17 @@ import mmap
 import os
 import sys
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
-_Value = TypeVar("_Value")
 _MADV_WIPEONFORK: Final = 18
 _INVALID_ADVICE: Final = -1
 
 
-def per_process(create: Callable[[], _Value]) -> Callable[[], _Value]:
+def per_process[Value](create: Callable[[], Value]) -> Callable[[], Value]:
     """Return a function that returns this process's own value. Racing threads may each call `create`; one value wins."""
-    values: dict[int, _Value] = {}
+    values: dict[int, Value] = {}
 
-    def own() -> _Value:
+    def own() -> Value:
         process = os.getpid()
         if process not in values:
             values.setdefault(process, create())

@@ -10,9 +10,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
-
-_Result = TypeVar("_Result")
 
 
 def sleep(seconds: float) -> None:
@@ -22,7 +19,7 @@ def sleep(seconds: float) -> None:
     lock.acquire(timeout=max(seconds, 1e-6))
 
 
-def poll(probe: Callable[[], _Result | None], timeout_s: float, interval_s: float) -> _Result | None:
+def poll[Result](probe: Callable[[], Result | None], timeout_s: float, interval_s: float) -> Result | None:
     """Call `probe` at least once, and return its first truthy result, or None after `timeout_s` seconds."""
     deadline_s = time.monotonic() + timeout_s
     while not (found := probe()):

@@ -35,7 +35,7 @@ __all__ = ["HOST", "Node", "ReplicatedServers", "Servers", "Usage", "in_new_dire
 Results = TypeVar("Results")
 
 
-def in_new_directory(measure: Callable[[Path], Results]) -> Results:
+def in_new_directory[Results](measure: Callable[[Path], Results]) -> Results:
     """Call `measure` with a temporary directory, remove the directory, and return the result.
 
     On `BenchmarkFailed`, keep the directory and exit with a message that points to the server logs.

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import count, pairwise
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raftkv_bench.histogram import encoded, percentiles_ms
 from raftkv_bench.loads.coordination_clients import Client, EtcdClient, RaftkvClient
@@ -36,8 +36,6 @@ WRITES_PER_S = 50
 RENEWING_CLIENTS = 100
 RENEWALS_PER_TTL = 3
 _LOCK_TTL_S = 600
-
-_Result = TypeVar("_Result")
 
 
 class Endpoints(NamedTuple):
@@ -64,7 +62,7 @@ def _endpoints(servers: Servers) -> tuple[Endpoints, Endpoints]:
     return Endpoints(kind, [leader.client_port]), Endpoints(kind, followers)
 
 
-def _generate(load: Callable[[], Coroutine[Any, Any, _Result]]) -> tuple[_Result, float]:
+def _generate[Result](load: Callable[[], Coroutine[Any, Any, Result]]) -> tuple[Result, float]:
     """Run `load` in a child process, where the progress display cannot delay it. Also return the cores that it used."""
     with multiprocessing.get_context("spawn").Pool(1) as pool:
         try:
@@ -73,7 +71,7 @@ def _generate(load: Callable[[], Coroutine[Any, Any, _Result]]) -> tuple[_Result
             raise BenchmarkFailed(f"the load did not finish within {WAIT_SECONDS:g} s") from None
 
 
-def _execute(load: Callable[[], Coroutine[Any, Any, _Result]]) -> tuple[_Result, float]:
+def _execute[Result](load: Callable[[], Coroutine[Any, Any, Result]]) -> tuple[Result, float]:
     gc.disable()  # a collection pause would count as server latency
     began, cpu_began = time.perf_counter(), time.process_time()
     result = asyncio.run(load())

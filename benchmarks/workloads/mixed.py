@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.closed_loop import VALUE_BYTES
@@ -23,13 +23,11 @@ _DISTINCT_REQUESTS: Final = 10_000
 _VALUE: Final = b"x" * VALUE_BYTES
 _TTL_S: Final = b"3600"
 
-_Kind = TypeVar("_Kind", bound=Servers)
 
-
-def in_mixed_store(workload: Callable[[_Kind, Recorder], None]) -> Callable[[_Kind, Recorder], None]:
+def in_mixed_store[Kind: Servers](workload: Callable[[Kind, Recorder], None]) -> Callable[[Kind, Recorder], None]:
     """Return `workload`, preceded by writing keys of each type to the systems that have types."""
 
-    def measure(servers: _Kind, recorder: Recorder) -> None:
+    def measure(servers: Kind, recorder: Recorder) -> None:
         if isinstance(servers, Raftkv | Redis):
             with Connection(servers.wait_for_leader().client_port) as connection:
                 connection.pipeline(list(_contents()))

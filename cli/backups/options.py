@@ -25,7 +25,7 @@ def key_option(help: str = "The file with the passphrase of an encrypted backup.
     )
 
 
-def replay_options(command: _Function) -> _Function:
+def replay_options[Function: Callable[..., Any]](command: _Function) -> _Function:
     """Add the options that select a state of a continuous backup."""
     at = click.option("--at", type=MomentType(), help="A moment of the continuous backup in SRC.  [default: the last]")
     log = click.option("--log", metavar="NAME", help="Which log, if several clusters or groups have written to SRC.")

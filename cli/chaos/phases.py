@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -50,10 +50,7 @@ class _Result(Protocol):
     def ok(self) -> bool: ...
 
 
-_Report = TypeVar("_Report", bound=_Result)
-
-
-class Phases(ABC, Generic[_Report]):
+class Phases[Report: _Result](ABC):
     """One chaos run.
 
     Args:
@@ -82,7 +79,7 @@ class Phases(ABC, Generic[_Report]):
         self._skipped: list[str] = []
         self._recoveries: Counter[str] = Counter()
 
-    def run(self) -> _Report:
+    def run(self) -> Report:
         """Perform the run and check its results."""
         with self._disk:
             with self._links:
@@ -126,7 +123,7 @@ class Phases(ABC, Generic[_Report]):
         """Read what the clients wrote, from the healed cluster."""
 
     @abstractmethod
-    def _report(self) -> _Report:
+    def _report(self) -> Report:
         """Check the history. The run may have ended in any phase."""
 
     def _draw(self, kinds: list[Kind]) -> Iterable[Action]:
@@ -137,7 +134,7 @@ class Phases(ABC, Generic[_Report]):
         """Return whether the next fault must wait for the clients."""
         return False
 
-    def _injected(self, fault: Fault) -> None:
+    def _injected(self, fault: Fault) -> None:  # noqa: B027
         """Take note of a fault, if the workload's history has a place for it."""
 
     # The phases.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from msgspec import Struct
@@ -21,8 +21,6 @@ from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_table
 from raftkv_cli.shards.option import one_group_option
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class MemberRow(Struct, frozen=True):
@@ -70,7 +68,7 @@ def _row(node: NodeStatus) -> MemberRow:
 yes_option = click.option("--yes", is_flag=True, help="Apply the change without asking for confirmation.")
 
 
-def changes(function: _Function) -> _Function:
+def changes[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options shared by the commands that change the membership."""
     return server_option(one_group_option(yes_option(function)))
 

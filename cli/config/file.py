@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -29,7 +29,6 @@ from raftkv_cli.config.options import (
 )
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 _KINDS: Final[dict[type, Kind]] = {  # subclasses come first
     Milliseconds: Kind.DURATION,
     Size: Kind.SIZE,
@@ -50,7 +49,7 @@ class _OneFile(UserPath):
         return [rv]
 
 
-def config_option(function: _Function) -> _Function:
+def config_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the --config option, whose file supplies the defaults for the command's settings."""
     return click.option(
         "--config",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import quote, unquote
 
 import click
@@ -15,10 +15,8 @@ from raftkv_cli.config.options import Setting, rank, source_name
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.hints import remember_password_file
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
-
-def login_options(function: _Function) -> _Function:
+def login_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add --user, --password-file and --password to a command."""
 
     @functools.wraps(function)
@@ -49,7 +47,7 @@ def login_options(function: _Function) -> _Function:
         metavar="NAME",
         help="Log in as this user, not as default.",
     )(merged)
-    return cast("_Function", merged)
+    return cast("Function", merged)
 
 
 def _with_login(servers: str, user: str | None, password: str | None, file: Path | None) -> str:

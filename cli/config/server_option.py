@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import parse_qs
 
 import click
@@ -38,8 +38,6 @@ DEFAULT_SERVER = "127.0.0.1:7001"
 _PROBE_S = 0.2
 """How long the choice of a hint waits for a node. It is short, because the command's timeout has already passed."""
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
 
 class ServersType(click.ParamType[str]):
     """A list of HOST:PORT addresses, a URL, or the data directory of an embedded node."""
@@ -55,7 +53,7 @@ class ServersType(click.ParamType[str]):
         return servers
 
 
-def server_option(function: _Function) -> _Function:
+def server_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the --server, login, TLS and --config options to a command."""
     decorator = click.option(
         "--server",
@@ -71,7 +69,7 @@ def server_option(function: _Function) -> _Function:
     return decorator(login_options(tls_options(_pass_admin(config_option(function)))))
 
 
-def _pass_admin(function: _Function) -> _Function:
+def _pass_admin[Function: Callable[..., Any]](function: Function) -> Function:
     """Turn the argument `server` into `admin`.
 
     Add the configured password, and the other development nodes if no node listens at the default address.
@@ -88,7 +86,7 @@ def _pass_admin(function: _Function) -> _Function:
         remember_connection(connection)
         return function(*args, admin=Admin(server, TerminalReporter(connection)), **rest)
 
-    return cast("_Function", merged)
+    return cast("Function", merged)
 
 
 def _with_configured_login(server: str) -> str | None:
@@ -141,7 +139,7 @@ def _is_default() -> bool:
     return click.get_current_context().get_parameter_source("server") is ParameterSource.DEFAULT
 
 
-def database_option(function: _Function) -> _Function:
+def database_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add --db to a command, below `server_option`, and merge its value into the `admin` argument."""
 
     @functools.wraps(function)
@@ -151,12 +149,10 @@ def database_option(function: _Function) -> _Function:
         return function(*args, admin=admin, **rest)
 
     text = "The database.  [default: 0, or the URL's]"
-    return cast(
-        "_Function", click.option("--db", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)(merged)
-    )
+    return cast("Function", click.option("--db", type=click.IntRange(0, DATABASES - 1), metavar="N", help=text)(merged))
 
 
-def tls_options(function: _Function) -> _Function:
+def tls_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the TLS options to a command, and merge their values into its `server` argument."""
 
     @functools.wraps(function)
@@ -173,7 +169,7 @@ def tls_options(function: _Function) -> _Function:
         click.option(option, cls=Setting, type=UserPath(dir_okay=False), default=None, show_envvar=True, help=text)(
             merged
         )
-    return cast("_Function", merged)
+    return cast("Function", merged)
 
 
 def _with_tls(servers: str, ca: Path | None, cert: Path | None, key: Path | None) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, nullcontext
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -20,12 +20,10 @@ from raftkv_cli.data.output_file import open_output
 from raftkv_cli.output import print_json, print_line
 from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
-
 db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
 
 
-def export_options(command: _Function) -> _Function:
+def export_options[Function: Callable[..., Any]](command: Function) -> Function:
     """Add FILE, --format, --replace and --db."""
     file = click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default=STANDARD_STREAM)
     form = click.option(

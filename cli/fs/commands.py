@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -22,8 +22,6 @@ from raftkv_cli.output import json_option, print_json, print_table
 
 if TYPE_CHECKING:
     from raftkv.fs import FileSystem
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class ClusterPath(click.types.StringParamType):
@@ -52,7 +50,7 @@ progress_option = click.option(
 )
 
 
-def connection_options(function: _Function) -> _Function:
+def connection_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options that `_open` takes."""
     return server_option(timeout_option(function))
 

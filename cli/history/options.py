@@ -47,7 +47,7 @@ def moment_from(at: Moment | None, before: Place | None) -> Moment | None:
     return at if before is None else before.before()
 
 
-def selection_options(function: _Function) -> _Function:
+def selection_options[Function: Callable[..., Any]](function: _Function) -> _Function:
     """Add --key and --db to a command."""
     key = "Only keys that match this glob pattern; may be repeated. A backslash escapes * ? [ and itself. A file is raftfs:PATH."
     database = "Only this database.  [default: the URL's, or all]"

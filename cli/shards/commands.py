@@ -124,7 +124,7 @@ def _split_options(default_slots: str) -> Callable[[_Function], _Function]:
     return lambda function: names(slots(pause(timeout(function))))
 
 
-def _ignore_options(function: _Function) -> _Function:
+def _ignore_options[Function: Callable[..., Any]](function: _Function) -> _Function:
     for name, harm in reversed(HAZARDS.items()):
         function = click.option(f"--ignore-{name}", name, is_flag=True, help=f"Go on although {harm}.")(function)
     return function

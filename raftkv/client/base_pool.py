@@ -9,17 +9,15 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, MutableSet
 from contextlib import AbstractContextManager
-from typing import Any, ClassVar, Generic, NoReturn, Self, TypeVar
+from typing import Any, ClassVar, NoReturn, Self
 
 from raftkv.client.connection import BaseConnection
 from raftkv.client.protocol import CLOSED, ClientProtocol, choose_slot
 from raftkv.client.url import Address, Settings
 from raftkv.errors import Busy, Unavailable
 
-_Connection = TypeVar("_Connection", bound=BaseConnection)
 
-
-class BasePool(Generic[_Connection]):
+class BasePool[Connection: BaseConnection]:
     """A pool of connections.
 
     At most `max_size` ordinary calls run at a time, and the rest wait in FIFO order, after the transactions that have
@@ -35,10 +33,10 @@ class BasePool(Generic[_Connection]):
     """Why a transaction or subscription of another epoch cannot continue."""
     lock: AbstractContextManager[object]
     """Guards the core and the connections. Each `begin` replaces it."""
-    _idle: list[_Connection]
-    _busy: MutableSet[_Connection]
+    _idle: list[Connection]
+    _busy: MutableSet[Connection]
     """Connections in use by ordinary calls."""
-    _waiting: MutableSet[_Connection]
+    _waiting: MutableSet[Connection]
     """Connections in use by blocking commands. Their number is not limited."""
 
     def __init__(self, core: ClientProtocol, max_size: int) -> None:
@@ -62,11 +60,11 @@ class BasePool(Generic[_Connection]):
         """Reset to an empty pool in a new epoch."""
         raise NotImplementedError
 
-    def _new_set(self) -> MutableSet[_Connection]:
+    def _new_set(self) -> MutableSet[Connection]:
         """Return an empty set for borrowed connections."""
         raise NotImplementedError
 
-    def _new_connection(self) -> _Connection:
+    def _new_connection(self) -> Connection:
         raise NotImplementedError
 
     def _new_group(self, core: ClientProtocol) -> Self:
@@ -118,7 +116,7 @@ class BasePool(Generic[_Connection]):
         self.check()
         return self._epoch
 
-    def dedicated(self) -> _Connection:
+    def dedicated(self) -> Connection:
         """Return a long-lived connection that does not count towards the pool size.
 
         Raises:
@@ -133,7 +131,7 @@ class BasePool(Generic[_Connection]):
     def _all_in_use(self, timeout_s: float) -> Busy:
         return Busy(f"all {self._max_size} connections were in use for {timeout_s:g} s; the call did not happen")
 
-    def _borrow(self, target: Address | None, limited: bool) -> _Connection:
+    def _borrow(self, target: Address | None, limited: bool) -> Connection:
         """Take an idle connection or create one. A `limited` one counts towards the pool size."""
         idle, self._idle = self._idle, []  # detach the list, so that a signal handler cannot take the same connection
         room = not idle or len(self._busy) + len(idle) < self._max_size
@@ -143,7 +141,7 @@ class BasePool(Generic[_Connection]):
         (self._busy if limited else self._waiting).add(conn)
         return conn
 
-    def _make_idle(self, conn: _Connection) -> None:
+    def _make_idle(self, conn: Connection) -> None:
         """Take a borrowed connection back.
 
         The pool keeps one extra connection for each running blocking command. Otherwise consumers that block in a loop
@@ -157,13 +155,13 @@ class BasePool(Generic[_Connection]):
 
     # Ending.
 
-    def _connections(self) -> list[_Connection]:
+    def _connections(self) -> list[Connection]:
         return [*self._idle, *self._busy, *self._waiting, *self._dedicated]
 
     def _forget_connections(self) -> None:
         self._idle = []
         self._busy, self._waiting = self._new_set(), self._new_set()
-        self._dedicated = weakref.WeakSet[_Connection]()
+        self._dedicated = weakref.WeakSet[Connection]()
         """Connections of subscriptions."""
         self._epoch += 1
 
@@ -199,7 +197,7 @@ class BasePool(Generic[_Connection]):
 
         with self.lock:
             dedicated = tuple(self._dedicated)
-            pools: list[BasePool[_Connection]] = [self, *self._groups.values()]
+            pools: list[BasePool[Connection]] = [self, *self._groups.values()]
             for pool in pools:
                 pool.core.ended = pool.core.ended or reason  # a running call must not retry at the former cluster
                 for conn in pool._connections():

@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raftkv.client.base import BaseClient
 from raftkv.client.command import AnyCommand, Key, encode
@@ -17,9 +17,6 @@ from raftkv.client.pipeline import AtomicQueue, decode_all, raise_error, unwrap,
 from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.errors import Unavailable, WatchFailed
 
-_Client = TypeVar("_Client", bound=BaseClient)
-_Connection = TypeVar("_Connection", bound=BaseConnection)
-
 
 class _NoLock(nullcontext[None]):
     """The lock of a blocking transaction, whose steps cannot overlap."""
@@ -28,7 +25,7 @@ class _NoLock(nullcontext[None]):
         return False
 
 
-class BaseTransaction(AtomicQueue, Generic[_Client, _Connection]):
+class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueue):
     """The state of a transaction. Inside its block, it has an `Attempt`.
 
     It borrows a connection for each step, and keeps that only for a WATCH. So its block may make other calls, or wait,
@@ -38,7 +35,7 @@ class BaseTransaction(AtomicQueue, Generic[_Client, _Connection]):
     _lock: Any = _NoLock()
     """Held during a step."""
 
-    def __init__(self, client: _Client, watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
+    def __init__(self, client: Client, watch: tuple[Key, ...], timeout: float | None, end_s: float = math.inf) -> None:
         super().__init__()
         self._client = client
         self._watch = tuple(map(encode, watch))
@@ -46,7 +43,7 @@ class BaseTransaction(AtomicQueue, Generic[_Client, _Connection]):
         self._timeout_s = client._seconds(timeout)
         self._end_s = end_s
         self._active: Attempt | None = None
-        self._conn: _Connection | None = None
+        self._conn: Connection | None = None
         self._epoch = 0
         self._has_begun = False
         """Whether it has taken a step."""
@@ -141,7 +138,7 @@ class BaseTransaction(AtomicQueue, Generic[_Client, _Connection]):
         if conn is not None:
             self._pool.give_back(conn)
 
-    def _committer(self) -> _Client:
+    def _committer(self) -> Client:
         return self._client
 
     def _end_block(self) -> list[AnyCommand]:

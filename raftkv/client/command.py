@@ -19,7 +19,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from types import MethodType
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar, cast, overload
+from typing import Any, Concatenate, Final, TypeVar, cast, overload
 
 from raftkv.client.replies import Answer
 from raftkv.errors import InvalidArguments, InvalidRequest
@@ -35,8 +35,6 @@ SHORTEST_WAIT_S: Final = 0.001
 Text = TypeVar("Text", bytes, str)
 AsBytes = TypeVar("AsBytes")
 AsText = TypeVar("AsText")
-_Item = TypeVar("_Item")
-_P = ParamSpec("_P")
 
 
 class Kind(enum.Enum):
@@ -72,7 +70,7 @@ class Kind(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Command(Generic[AsBytes, AsText]):
+class Command[AsBytes, AsText]:
     """A command ready to be sent.
 
     Attributes:
@@ -144,22 +142,22 @@ def encode(value: Value) -> bytes:
     return (float if isinstance(value, float) else int).__repr__(value).encode()  # bypass the repr of IntEnum
 
 
-def read(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
+def read[AsBytes](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a command that reads keys."""
     return Command(tuple(map(encode, args)), Kind.READ, shape)
 
 
-def about_node(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
+def about_node[AsBytes](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a side-effect-free command that queries the node itself."""
     return Command(tuple(map(encode, args)), Kind.NODE, shape)
 
 
-def write(shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
+def write[AsBytes](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a command that writes keys."""
     return Command(tuple(map(encode, args)), Kind.WRITE, shape)
 
 
-def of_each_key(
+def of_each_key[AsBytes](
     kind: Kind, shape: Callable[[Answer], AsBytes], name: str, keys: Sequence[Value]
 ) -> Command[AsBytes, AsText]:
     """Build a command that does the same to each of `keys`, which may be in any slots."""
@@ -176,7 +174,7 @@ def _format_ms(seconds: float) -> bytes:
     return b"%d" % max(int(seconds * 1000), 1)
 
 
-def waiting_read(
+def waiting_read[AsBytes](
     shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value
 ) -> Command[AsBytes, AsText]:
     """Build a read that blocks for up to `waits_s` seconds, sent in milliseconds after `option`.
@@ -190,7 +188,7 @@ def waiting_read(
     )
 
 
-def waiting_write(
+def waiting_write[AsBytes](
     shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value
 ) -> Command[AsBytes, AsText]:
     """Like `waiting_read`, but for a write."""
@@ -206,7 +204,7 @@ def _check_wait(waits_s: float) -> None:
         raise InvalidRequest(f"timeout is {waits_s}; it must be from {SHORTEST_WAIT_S} to {LONGEST_WAIT_S:g} seconds")
 
 
-def blocking(shape: Callable[[Answer], AsBytes], waits_s: float, *args: Value) -> Command[AsBytes, AsText]:
+def blocking[AsBytes](shape: Callable[[Answer], AsBytes], waits_s: float, *args: Value) -> Command[AsBytes, AsText]:
     """Build a write that blocks for up to `waits_s` seconds, sent as its last argument.
 
     Raises:
@@ -216,7 +214,7 @@ def blocking(shape: Callable[[Answer], AsBytes], waits_s: float, *args: Value) -
     return Command(tuple(map(encode, (*args, waits_s))), Kind.BLOCKING, shape, waits_s, len(args))
 
 
-def listed(keys: Key | Iterable[_Item]) -> list[Key | _Item]:
+def listed[Item](keys: Key | Iterable[Item]) -> list[Key | Item]:
     """Return one key or an iterable of keys as a list, without splitting a string into characters."""
     return [keys] if isinstance(keys, Key) else list(keys)
 
@@ -235,7 +233,7 @@ def scan_options(match: Key | None, count: int | None, type: str | None = None) 
     return options
 
 
-class Blocking(Generic[Text]):
+class Blocking[Text: (bytes, str)]:
     """Base for objects whose command methods block and return the result."""
 
     def run(self, command: AnyCommand) -> Any:
@@ -243,7 +241,7 @@ class Blocking(Generic[Text]):
         raise NotImplementedError
 
 
-class Awaited(Generic[Text]):
+class Awaited[Text: (bytes, str)]:
     """Base for objects whose command methods return a coroutine."""
 
     async def run(self, command: AnyCommand) -> Any:
@@ -262,12 +260,12 @@ class Queue:
 _Queue = TypeVar("_Queue", bound=Queue)
 
 
-class Method(Generic[_P, AsBytes, AsText]):
+class Method[**P, AsBytes, AsText]:
     """Descriptor that passes the command built by a function to its owner's `run`."""
 
-    def __init__(self, build: Callable[Concatenate[Any, _P], Command[AsBytes, AsText]]) -> None:
+    def __init__(self, build: Callable[Concatenate[Any, P], Command[AsBytes, AsText]]) -> None:
         @functools.wraps(build)
-        def call(self: Any, *args: _P.args, **kwargs: _P.kwargs) -> Any:
+        def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> Any:
             return self.run(build(self, *args, **kwargs))
 
         self._call = call
@@ -277,24 +275,26 @@ class Method(Generic[_P, AsBytes, AsText]):
     def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
 
     @overload
-    def __get__(self, instance: Blocking[bytes], owner: type) -> Callable[_P, AsBytes]: ...
+    def __get__(self, instance: Blocking[bytes], owner: type) -> Callable[P, AsBytes]: ...
 
     @overload
-    def __get__(self, instance: Blocking[str], owner: type) -> Callable[_P, AsText]: ...
+    def __get__(self, instance: Blocking[str], owner: type) -> Callable[P, AsText]: ...
 
     @overload
-    def __get__(self, instance: Awaited[bytes], owner: type) -> Callable[_P, Coroutine[Any, Any, AsBytes]]: ...
+    def __get__(self, instance: Awaited[bytes], owner: type) -> Callable[P, Coroutine[Any, Any, AsBytes]]: ...
 
     @overload
-    def __get__(self, instance: Awaited[str], owner: type) -> Callable[_P, Coroutine[Any, Any, AsText]]: ...
+    def __get__(self, instance: Awaited[str], owner: type) -> Callable[P, Coroutine[Any, Any, AsText]]: ...
 
     @overload
-    def __get__(self, instance: _Queue, owner: type) -> Callable[_P, _Queue]: ...
+    def __get__(self, instance: _Queue, owner: type) -> Callable[P, _Queue]: ...
 
     def __get__(self, instance: object, owner: type) -> Callable[..., Any]:
         return self._call if instance is None else cast("Callable[..., Any]", MethodType(self._call, instance))
 
 
-def method(build: Callable[Concatenate[Any, _P], Command[AsBytes, AsText]]) -> Method[_P, AsBytes, AsText]:
+def method[**P, AsBytes, AsText](
+    build: Callable[Concatenate[Any, P], Command[AsBytes, AsText]],
+) -> Method[P, AsBytes, AsText]:
     """Turn a function that builds a `Command` into a command method."""
     return Method(build)

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 from raftkv.client.aio import AsyncClient
 from raftkv.client.client import Client
 from raftkv.client.portable import Portable
-
-_Source = TypeVar("_Source")
 
 
 class EmbeddedNode:
@@ -62,6 +60,6 @@ class EmbeddedNode:
         return self
 
 
-def for_own_threads(source: _Source) -> _Source | EmbeddedNode:
+def for_own_threads[Source](source: Source) -> Source | EmbeddedNode:
     """Return what raftkv's background work uses in place of `source`, so that it keeps no node from stopping."""
     return source._for_own_threads() if isinstance(source, EmbeddedNode) else source

@@ -12,12 +12,9 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Coroutine
 from types import MethodType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, overload
 
 from raftkv.errors import InvariantBroken
-
-_P = ParamSpec("_P")
-_Result = TypeVar("_Result")
 
 
 class BlockingOperations:
@@ -28,12 +25,12 @@ class AsyncOperations:
     """Marks a class whose operations are coroutines."""
 
 
-def run_blocking(work: Coroutine[Any, Any, _Result]) -> _Result:
+def run_blocking[Result](work: Coroutine[Any, Any, Result]) -> Result:
     """Run a coroutine that never suspends and return its result."""
     try:
         work.send(None)
     except StopIteration as end:
-        result: _Result = end.value
+        result: Result = end.value
         return result
     work.close()
     raise InvariantBroken("a blocking operation suspended its coroutine")
@@ -44,12 +41,12 @@ async def result_of(owner: object, returned: Any) -> Any:
     return returned if isinstance(owner, BlockingOperations) else await returned
 
 
-class Operation(Generic[_P, _Result]):
+class Operation[**P, Result]:
     """Descriptor for a method that blocks on a blocking class and is a coroutine on an asyncio class."""
 
-    def __init__(self, work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> None:
+    def __init__(self, work: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]]) -> None:
         @functools.wraps(work)
-        def call(self: Any, *args: _P.args, **kwargs: _P.kwargs) -> _Result:
+        def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> Result:
             return run_blocking(work(self, *args, **kwargs))
 
         self._work = work
@@ -60,16 +57,16 @@ class Operation(Generic[_P, _Result]):
     def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
 
     @overload
-    def __get__(self, instance: BlockingOperations, owner: type) -> Callable[_P, _Result]: ...
+    def __get__(self, instance: BlockingOperations, owner: type) -> Callable[P, Result]: ...
 
     @overload
-    def __get__(self, instance: AsyncOperations, owner: type) -> Callable[_P, Coroutine[Any, Any, _Result]]: ...
+    def __get__(self, instance: AsyncOperations, owner: type) -> Callable[P, Coroutine[Any, Any, Result]]: ...
 
     def __get__(self, instance: object, owner: type) -> Callable[..., Any]:
         function: Callable[..., Any] = self._call if issubclass(owner, BlockingOperations) else self._work
         return function if instance is None else MethodType(function, instance)
 
 
-def operation(work: Callable[Concatenate[Any, _P], Coroutine[Any, Any, _Result]]) -> Operation[_P, _Result]:
+def operation[**P, Result](work: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]]) -> Operation[P, Result]:
     """Decorate a coroutine method so that both the blocking and the asyncio classes can inherit it."""
     return Operation(work)

@@ -15,7 +15,7 @@ import weakref
 from collections import deque
 from collections.abc import Hashable
 from dataclasses import replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from raftkv import hooks
 from raftkv.client.aio import AsyncClient
@@ -28,9 +28,9 @@ from raftkv.client.protocol import CLOSED
 from raftkv.client.url import parse_url
 from raftkv.errors import InvalidSettings, Unavailable
 
-Source: TypeAlias = EmbeddedNode | Client[bytes] | Client[str] | str
+type Source = EmbeddedNode | Client[bytes] | Client[str] | str
 """What a blocking object accepts."""
-AsyncSource: TypeAlias = EmbeddedNode | AsyncClient[bytes] | AsyncClient[str] | str
+type AsyncSource = EmbeddedNode | AsyncClient[bytes] | AsyncClient[str] | str
 """What an asyncio object accepts."""
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic
+from typing import Final
 
 from raftkv.client.command import Text
 from raftkv.client.protocol import TOPOLOGY_REQUEST, Broken, ClientProtocol, Effect, Exchange, Listen, Outcome, Slot
@@ -33,7 +33,7 @@ _PING: Final = encode_request((b"PING",))
 
 
 @dataclass(frozen=True, slots=True)
-class Message(Generic[Text]):
+class Message[Text: (bytes, str)]:
     """A published message. `pattern` is the pattern that matched `channel`, or None for a direct subscription."""
 
     channel: Text

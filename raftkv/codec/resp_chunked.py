@@ -9,12 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv.codec.resp import begin_array, encode_replies, encode_short_strings
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
-
-_Item = TypeVar("_Item")
 
 CHUNK_VALUES: Final = 4096
 """The number of values per chunk, which take a few milliseconds to encode. A long string counts as several."""
@@ -98,7 +96,7 @@ def _are_flat_and_small(values: list[Reply]) -> bool:
     return sum([len(value) for value in values if type(value) is bytes]) <= CHUNK_VALUES << _VALUE_BYTES_SHIFT
 
 
-def _drained(values: Sequence[_Item]) -> Iterator[_Item]:
+def _drained[Item](values: Sequence[Item]) -> Iterator[Item]:
     """Iterate over `values`, and release them in parts. Works on a copy, because the sequence may be shared."""
     if len(values) <= _RELEASED_VALUES:
         return _taken_singly(values)
@@ -107,7 +105,7 @@ def _drained(values: Sequence[_Item]) -> Iterator[_Item]:
     )
 
 
-def _taken_singly(values: Sequence[_Item]) -> Iterator[_Item]:
+def _taken_singly[Item](values: Sequence[Item]) -> Iterator[Item]:
     left = list(values)
     del values
     left.reverse()

@@ -26,7 +26,6 @@ from __future__ import annotations
 import enum
 import struct
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -63,7 +62,6 @@ _ZERO_SECTOR = bytes(SECTOR_BYTES)
 _SPARSE = 1
 _COPY = 1
 
-_Value = TypeVar("_Value")
 
 _encoder = msgspec.msgpack.Encoder()
 _snapshot_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
@@ -468,7 +466,7 @@ def _encode_batch_header(
     return encode_record_header(segment, offset, Record(type_, 0, head.last.index, head.last.term, payload)) + payload
 
 
-def _decoded(decoder: msgspec.msgpack.Decoder[_Value], record: Record) -> _Value:
+def _decoded[Value](decoder: msgspec.msgpack.Decoder[Value], record: Record) -> Value:
     try:
         return decoder.decode(record.payload)
     except RecursionError as error:

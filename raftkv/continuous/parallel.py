@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from queue import SimpleQueue
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv.backup.location import Location
 from raftkv.threads import NodeThread
@@ -19,24 +19,21 @@ THREADS = 8
 _ITEMS_PER_THREAD: Final = 8
 """Fewer do not repay a new connection, which a store such as FTP needs for each thread."""
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
-
 
 class _NotConnected(Exception):
     """A thread has got no connection of its own, so the caller makes the request."""
 
 
-def in_parallel(
-    location: Location, request: Callable[[Location, _Item], _Result], items: Sequence[_Item]
-) -> Generator[_Result]:
+def in_parallel[Item, Result](
+    location: Location, request: Callable[[Location, Item], Result], items: Sequence[Item]
+) -> Generator[Result]:
     """Yield the result of `request` for each of `items`, in order. At most two for each thread wait in memory."""
     threads = min(THREADS, len(items) // (1 if str(location).startswith("s3://") else _ITEMS_PER_THREAD))
     if threads < 2:
         yield from (request(location, item) for item in items)
         return
-    jobs: SimpleQueue[tuple[_Item, Future[_Result]] | None] = SimpleQueue()
-    pending: deque[tuple[_Item, Future[_Result]]] = deque()
+    jobs: SimpleQueue[tuple[Item, Future[Result]] | None] = SimpleQueue()
+    pending: deque[tuple[Item, Future[Result]]] = deque()
 
     def work() -> None:
         try:
@@ -52,7 +49,7 @@ def in_parallel(
                 except Exception as error:
                     future.set_exception(error)
 
-    def next_result() -> _Result:
+    def next_result() -> Result:
         item, future = pending.popleft()
         with suppress(_NotConnected):
             return future.result()

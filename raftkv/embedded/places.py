@@ -6,7 +6,6 @@ import threading
 import weakref
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from raftkv.embedded.run import Run, runs
 from raftkv.errors import Unavailable
@@ -16,14 +15,13 @@ from raftkv.storage.disk import LOCK_PATH
 from raftkv.storage.meeting_point import has_socket
 
 _Place = tuple[str, Path | Address]
-_Owner = TypeVar("_Owner")
 
 
 @dataclass(frozen=True, eq=False)
-class Started(Generic[_Owner]):
+class Started[Owner]:
     """A run with its owner, its place, and the lock file that it has opened."""
 
-    owner: _Owner
+    owner: Owner
     place: _Place
     run: Run
     lock_file: tuple[int, int] | None
@@ -48,11 +46,11 @@ class Started(Generic[_Owner]):
         return not has_socket(directory)
 
 
-class Places(Generic[_Owner]):
+class Places[Owner]:
     """A thread-safe record of runs. A forked child finds none of its parent's."""
 
     def __init__(self) -> None:
-        self._started: dict[Run | None, Started[_Owner]] = {}
+        self._started: dict[Run | None, Started[Owner]] = {}
         self._locks = per_process(weakref.WeakValueDictionary[_Place, threading.Condition])
         self._locks_guard = per_process(threading.RLock)
 
@@ -61,7 +59,7 @@ class Places(Generic[_Owner]):
         with self._locks_guard():
             return self._locks().setdefault(_place_of(settings), threading.Condition())
 
-    def remember(self, owner: _Owner, settings: NodeSettings, run: Run) -> None:
+    def remember(self, owner: Owner, settings: NodeSettings, run: Run) -> None:
         """Record that `owner` has `run`, which has opened its directory."""
         place = _place_of(settings)
         self._started[run] = Started(owner, place, run, _lock_file_in(place))
@@ -70,11 +68,11 @@ class Places(Generic[_Owner]):
         """Drop the record of `run`."""
         self._started.pop(run, None)
 
-    def find(self, run: Run | None) -> Started[_Owner] | None:
+    def find(self, run: Run | None) -> Started[Owner] | None:
         """Return the record of `run`, unless that has ended."""
         return self._started.get(run) if run in runs else None
 
-    def running(self, settings: NodeSettings) -> list[Started[_Owner]]:
+    def running(self, settings: NodeSettings) -> list[Started[Owner]]:
         """Return the runs with this name and place."""
         place = _place_of(settings)
         return [started for started in self._started.copy().values() if started.place == place and started.run in runs]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv import polling
 from raftkv.coordination import Lock
@@ -24,10 +24,8 @@ _QUEUE_S: Final = 60.0
 _FREE_ATTEMPTS: Final = 3
 _MAX_ATTEMPTS: Final = 100
 
-_Result = TypeVar("_Result")
 
-
-def run(store: Store, operation: Callable[[Draft], _Result], *, writes: bool) -> _Result:
+def run[Result](store: Store, operation: Callable[[Draft], Result], *, writes: bool) -> Result:
     """Run `operation` on a consistent tree, commit its changes, and return its result. It may be called several times.
 
     Raises:

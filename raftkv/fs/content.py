@@ -20,7 +20,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate, islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import xxhash
 from fastcrc import crc64
@@ -38,12 +38,10 @@ _WRITE_BYTES: Final = 4 * CHUNK_BYTES
 _BATCHES_IN_FLIGHT: Final = 3
 _CHECKSUM_BYTES: Final = 8
 
-_Result = TypeVar("_Result")
 
-
-def _in_background(work: Callable[[], _Result]) -> Future[_Result]:
+def _in_background[Result](work: Callable[[], Result]) -> Future[Result]:
     """Run `work` in a new thread. Unlike an executor, this also works after a fork and in an exit handler."""
-    future: Future[_Result] = Future()
+    future: Future[Result] = Future()
 
     def run() -> None:
         try:

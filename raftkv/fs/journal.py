@@ -14,7 +14,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -39,8 +39,6 @@ _STEP_COMMANDS: Final = frozenset(
     {b"DEL", b"HDEL", b"HINCRBY", b"HSET", b"INCR", b"PERSIST", b"PEXPIRE", b"RPUSH", b"SET"}
 )
 """Each has its key as the first argument."""
-
-_Item = TypeVar("_Item")
 
 
 class Step(Struct, frozen=True, array_like=True):
@@ -67,9 +65,9 @@ def weight(words: Words) -> int:
     return sum(map(len, words)) + _WORD_BYTES * len(words)
 
 
-def batches(items: Iterable[_Item], weigh: Callable[[_Item], int]) -> Iterator[list[_Item]]:
+def batches[Item](items: Iterable[Item], weigh: Callable[[Item], int]) -> Iterator[list[Item]]:
     """Split `items` into lists that fit a step. An item that is larger has a list to itself."""
-    batch: list[_Item] = []
+    batch: list[Item] = []
     total = 0
     for item in items:
         size = weigh(item)

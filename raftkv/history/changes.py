@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, islice, starmap
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -65,8 +65,6 @@ _STAGED: Final = re.compile(STAGING_PREFIX + rb"[0-9a-f]{32}\Z")
 _STEPS_PER_QUOTA: Final = 64
 _SIGNATURE_BYTES: Final = 32
 _NAMED: Final = (HASH, SET, SORTED_SET)
-
-_Each = TypeVar("_Each")
 
 
 class Comparison:
@@ -387,11 +385,11 @@ def _size(words: Words) -> int:
     return sum(map(len, words)) + 8 * len(words)
 
 
-def _batches(
-    parts: Iterable[_Each], size_of: Callable[[_Each], int], step_bytes: int
-) -> Iterator[tuple[list[_Each], bool]]:
+def _batches[Each](
+    parts: Iterable[Each], size_of: Callable[[Each], int], step_bytes: int
+) -> Iterator[tuple[list[Each], bool]]:
     """Split `parts` into at least one batch that fits a write, and yield each with whether it is the last."""
-    batch: list[_Each] = []
+    batch: list[Each] = []
     total = 0
     for part in parts:
         size = size_of(part)

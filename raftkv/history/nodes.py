@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -24,9 +24,6 @@ _SIGNS_OF_AGE: Final = {
     "of length <= 1024": "it takes no --key of more than 1,024 bytes; upgrade it, or give the key's beginning and *",
 }
 
-_Request = TypeVar("_Request", bound=Request)
-_Result = TypeVar("_Result")
-
 
 def fixed(moment: Moment) -> Callable[[], Moment]:
     """Return a function that names `moment` at any later time, for nodes that are asked in turn. An age grows."""
@@ -36,7 +33,7 @@ def fixed(moment: Moment) -> Callable[[], Moment]:
     return lambda: Time(age_ms + int(1000 * (time.monotonic() - began_s)), ago=True)
 
 
-def fixed_request(request: _Request) -> Callable[[], _Request]:
+def fixed_request[Asked: Request](request: Asked) -> Callable[[], Asked]:
     """Like `fixed`, for the moment of `request`."""
     field = "since" if isinstance(request, ListWrites) else "moment"
     if getattr(request, field) == Time(0, ago=True):  # `now` includes the last write even if a node's clock is behind
@@ -45,15 +42,15 @@ def fixed_request(request: _Request) -> Callable[[], _Request]:
     return lambda: replace(request, **{field: moment()})
 
 
-def ask_nodes(
+def ask_nodes[Result](
     settings: Settings,
     request: Request,
-    consume: Callable[[Iterator[Page]], _Result],
+    consume: Callable[[Iterator[Page]], Result],
     *,
     timeout_s: float,
     stale: bool = False,
     order: Callable[[tuple[Address, ...]], Iterable[Address]] = iter,
-) -> _Result:
+) -> Result:
     """Return what `consume` makes of the pages of `request`. It is called again for each node that is tried.
 
     Raises:

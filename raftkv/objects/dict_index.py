@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from time import monotonic
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftkv.client.channel import history_of
 from raftkv.client.command import encode, read, write
@@ -66,7 +66,7 @@ class _State:
     """Whether a change of `labels` has been interrupted."""
 
 
-class IndexOperations(Generic[Value]):
+class IndexOperations[Value]:
     """The methods of the blocking and the asyncio index."""
 
     def __init__(

@@ -100,4 +100,4 @@ class Labels:
 
 
 def _ascends(labels: list[Any]) -> bool:
-    return all(map(lt, labels, labels[1:]))
+    return all(map(lt, labels, labels[1:], strict=False))

@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from raftkv.client.embedded import EmbeddedNode
 from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, ThreadBackend, limit_until
@@ -32,7 +32,7 @@ _tasks: Final[set[asyncio.Task[Any]]] = set()
 
 
 @dataclass(frozen=True, slots=True)
-class Change(Generic[Value]):
+class Change[Value]:
     """One change of a `ReplicatedDict`.
 
     Attributes:
@@ -59,7 +59,7 @@ def watch_cursor(key: bytes, initial: bool) -> FeedCursor:
     return CatchingUpCursor(key, initial=True) if initial else FeedCursor(key)
 
 
-class _DictWatch(Generic[Value]):
+class _DictWatch[Value]:
     """What a dict's watch adds to `Watch` and `AsyncWatch`."""
 
     _backend: Backend
@@ -151,7 +151,7 @@ class AsyncDictWatch(_DictWatch[Value], AsyncWatch[Change[Value]]):
             raise StopAsyncIteration from None
 
 
-class Callbacks(Generic[Value]):
+class Callbacks[Value]:
     """The callbacks of one `on_change`. If `awaited`, they may be coroutine functions."""
 
     def __init__(

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 from raftkv.client.command import Command, Kind, encode
 from raftkv.client.pipeline import CommandQueue
@@ -29,7 +29,7 @@ _SUFFIX: Final = b":undecodable"
 _NO_EXPIRY: Final = -1
 
 
-class Aside(Generic[Value]):
+class Aside[Value]:
     """One pop from `owner`. `decode` takes a removed value, and `put_back` returns the command that restores it."""
 
     _overlay_class: ClassVar[type[Overlay]]

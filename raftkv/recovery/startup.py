@@ -33,7 +33,7 @@ import enum
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -54,7 +54,6 @@ from raftkv.storage.wal.hard_state import HARD_STATE_PATH
 from raftkv.storage.wal.replay import LOG_DIRECTORY
 from raftkv.storage.wal.wal import LOCK_PATH, LogWrite, RecoveredLog, Wal, WalSettings
 
-_Result = TypeVar("_Result")
 Events = EventLogger
 
 ONLY_COPY_ADVICE: Final = (
@@ -160,7 +159,7 @@ def reclaim_space(discard: Callable[[], bool], reason: str, events: Events) -> b
     return True
 
 
-def retry_with_space(discard: Callable[[], bool], step: Callable[[], _Result], events: Events) -> _Result:
+def retry_with_space[Result](discard: Callable[[], bool], step: Callable[[], Result], events: Events) -> Result:
     """Return `step()`. If the disk is full and `discard` deletes a state that was set aside, retry `step` once.
 
     Raises:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from datetime import UTC
 from time import monotonic
-from typing import Any, Final, Generic, Literal, TypeVar, cast
+from typing import Any, Final, Literal, cast
 
 import msgspec
 
@@ -22,7 +22,6 @@ from raftkv.tasks.job import RUNNING, Job
 State = Literal["scheduled", "queued", "running", "done", "failed", "cancelled"]
 FINISHED: Final = (b"done", b"failed", b"cancelled")
 
-_Result = TypeVar("_Result")
 DecodeResult = Callable[[str, bytes], Any]
 """Decodes a result, given the name of its task."""
 
@@ -201,10 +200,10 @@ class HandleOperations:
         return f"<{type(self).__name__} {self.id}>"
 
 
-class TaskHandle(HandleOperations, BlockingOperations, Generic[_Result]):
+class TaskHandle[Result](HandleOperations, BlockingOperations):
     """An enqueued task. `id` identifies it, and `created` is False if that id was already in use."""
 
-    def result(self, timeout: float | None = None) -> _Result:
+    def result(self, timeout: float | None = None) -> Result:
         """Wait until the task has finished, also across failovers, and return its result.
 
         Raises:
@@ -213,12 +212,12 @@ class TaskHandle(HandleOperations, BlockingOperations, Generic[_Result]):
             TimeoutError: It did not finish within `timeout` seconds. It may still run.
             UnknownTask: It was never enqueued, or has been forgotten.
         """
-        return cast("_Result", run_blocking(self._result(timeout)))
+        return cast("Result", run_blocking(self._result(timeout)))
 
 
-class AsyncTaskHandle(HandleOperations, AsyncOperations, Generic[_Result]):
+class AsyncTaskHandle[Result](HandleOperations, AsyncOperations):
     """`TaskHandle` for asyncio."""
 
-    async def result(self, timeout: float | None = None) -> _Result:  # noqa: ASYNC109
+    async def result(self, timeout: float | None = None) -> Result:  # noqa: ASYNC109
         """Wait for the task's result. See `TaskHandle.result`."""
-        return cast("_Result", await self._result(timeout))
+        return cast("Result", await self._result(timeout))

@@ -92,5 +92,5 @@ def _dropped(stored: object, known: object) -> str | None:
     if isinstance(stored, list) and isinstance(known, list):
         if len(stored) > len(known):
             return f"number {len(known) + 1}"
-        return next(filter(None, map(_dropped, stored, known)), None)
+        return next(filter(None, map(_dropped, stored, known, strict=False)), None)
     return None

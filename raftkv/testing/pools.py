@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from raftkv.client.aio import AsyncPool
 from raftkv.client.pool import Pool
@@ -12,7 +12,7 @@ from raftkv.client.url import Settings
 from raftkv.coordination import keeper
 from raftkv.slots import HOME
 
-AnyPool: TypeAlias = Pool | AsyncPool
+type AnyPool = Pool | AsyncPool
 
 _MOVED: Final = "the client was redirected to a test cluster"
 

@@ -16,7 +16,7 @@ _P = ParamSpec("_P")
 _Result = TypeVar("_Result")
 
 
-def settle(done: Future[_Result], work: Callable[[], _Result]) -> None:
+def settle[Result](done: Future[_Result], work: Callable[[], _Result]) -> None:
     """Give `done` the result or the exception of `work`."""
     try:
         done.set_result(work())

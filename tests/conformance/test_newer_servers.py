@@ -76,7 +76,7 @@ def agree(first, second):
     if first.kind == second.kind == b":" and int(first.data) > 1_000:
         return abs(int(first.data) - int(second.data)) < 100
     if first.items and first.kind == second.kind and len(first.items) == len(second.items):
-        return all(map(agree, first.items, second.items))
+        return all(map(agree, first.items, second.items, strict=False))
     return first.raw == second.raw
 
 
@@ -90,7 +90,7 @@ def test_replies_and_contents_are_those_of_a_newer_server(connections):
             ours, *theirs = (connection.ask(sent[-1], *requests_in(CONTENTS)) for connection in connections)
             if sent[-1][0] in PARSED_FIRST and ours[0].is_error and theirs[0][0].raw.startswith(b"-WRONGTYPE"):
                 continue
-            agreeing = [all(map(agree, ours, replies)) for replies in theirs]
+            agreeing = [all(map(agree, ours, replies, strict=False)) for replies in theirs]
             assert any(agreeing), repr((sent, [b"".join(reply.raw for reply in side) for side in (ours, *theirs)]))
             if not all(agreeing):  # the servers differ from each other, and so may their data from here on
                 break

@@ -39,7 +39,7 @@ def splits(data: bytes, most_single: int = 400) -> list[list[bytes]]:
     return ways
 
 
-def steps_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
+def steps_of[Result](work: Callable[[], _Result]) -> tuple[_Result, int]:
     """Return the result of `work` and its number of function calls, including C calls.
 
     The count measures work without a clock. In instrumented code it is a lower bound.
@@ -62,7 +62,7 @@ def steps_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
     return result, count // _INSTRUMENTED
 
 
-def peak_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
+def peak_of[Result](work: Callable[[], _Result]) -> tuple[_Result, int]:
     """Return the result of `work` and its peak additional memory in bytes."""
     running = tracemalloc.is_tracing()
     if not running:
@@ -77,7 +77,7 @@ def peak_of(work: Callable[[], _Result]) -> tuple[_Result, int]:
             tracemalloc.stop()
 
 
-def bounded(data: bytes, work: Callable[[], _Result], *, steps: int, peak_bytes: int) -> _Result:
+def bounded[Result](data: bytes, work: Callable[[], _Result], *, steps: int, peak_bytes: int) -> _Result:
     """Return the result of `work`. For a deterministic sample of inputs, also check its call count or peak memory."""
     chosen = crc32(data) % 16
     if chosen == 0:

@@ -16,7 +16,7 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 
@@ -32,8 +32,6 @@ TASK_COUNTER: Final = "chaos:tasks"
 TASK_SECONDS: Final = 0.1
 FIRST_REVISION: Final = 1
 """The revision of an empty registry."""
-
-_Record = TypeVar("_Record")
 
 
 class FencedWrite(msgspec.Struct, frozen=True):
@@ -56,7 +54,7 @@ def token_of(entry: str) -> int:
     return int(entry.partition(":")[0])
 
 
-def read_journal(path: Path, record: type[_Record]) -> list[_Record]:
+def read_journal[Record](path: Path, record: type[Record]) -> list[Record]:
     """Return the complete records of a journal, which its process may still be writing."""
     lines = path.read_bytes().split(b"\n")[:-1] if path.exists() else []
     return [msgspec.json.decode(line, type=record) for line in lines]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
@@ -28,11 +28,10 @@ if TYPE_CHECKING:
     from raftkv.admin.recovery.findings import Findings
     from raftkv.admin.recovery.operation import Operation, Recovered
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 ONLINE_ONLY: Final = ("lost", "group", "timeout", "yes")
 
 
-def online_options(function: _Function) -> _Function:
+def online_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options that `run_online` reads from the context."""
     options = [
         node_options(per_node=True, only=PEER_SETTINGS),

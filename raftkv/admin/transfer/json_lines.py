@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -22,7 +22,6 @@ from raftkv.kv.types.stream import Id, format_id, parse_id
 VERSION: Final = 1
 MARKER: Final = "raftkv_export"
 
-_Value = TypeVar("_Value")
 _Count = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 _Time = Annotated[int, Meta(ge=1, le=(1 << 63) - 1)]
 
@@ -119,7 +118,7 @@ def _text(data: bytes) -> _Text:
         return _Binary(data)
 
 
-def _mapping(pairs: list[tuple[bytes, _Value]]) -> dict[str, _Value] | list[tuple[_Text, _Value]]:
+def _mapping[Value](pairs: list[tuple[bytes, Value]]) -> dict[str, Value] | list[tuple[_Text, Value]]:
     try:
         return {name.decode(): value for name, value in pairs}
     except UnicodeDecodeError:
@@ -231,7 +230,7 @@ def _bytes(text: _Text) -> bytes:
     return text.encode() if isinstance(text, str) else text.base64
 
 
-def _pairs(mapping: dict[str, _Value] | list[tuple[_Text, _Value]]) -> Iterable[tuple[_Text, _Value]]:
+def _pairs[Value](mapping: dict[str, Value] | list[tuple[_Text, Value]]) -> Iterable[tuple[_Text, Value]]:
     return mapping.items() if isinstance(mapping, dict) else mapping
 
 

@@ -6,7 +6,7 @@ Names and arguments follow redis-py, except that `block` is in seconds and each 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Generic, TypedDict
+from typing import Any, TypedDict
 
 from raftkv.client.command import Command, Key, Text, Value, listed, method, read, waiting_read, waiting_write, write
 from raftkv.client.replies import (
@@ -42,14 +42,14 @@ TextStreamInfo = dict[str, str | int | tuple[str, dict[str, str]] | None]
 """XINFO output for a stream. The first and last entries are (ID, fields) pairs."""
 
 
-class OwnerPending(TypedDict, Generic[Text]):
+class OwnerPending[Text: (bytes, str)](TypedDict):
     """A consumer and its number of pending entries."""
 
     name: Text
     pending: int
 
 
-class Pending(TypedDict, Generic[Text]):
+class Pending[Text: (bytes, str)](TypedDict):
     """The XPENDING summary of a group: the count, the lowest and highest pending ID, and the counts by consumer."""
 
     pending: int
@@ -58,7 +58,7 @@ class Pending(TypedDict, Generic[Text]):
     consumers: list[OwnerPending[Text]]
 
 
-class PendingEntry(TypedDict, Generic[Text]):
+class PendingEntry[Text: (bytes, str)](TypedDict):
     """A pending entry with its consumer, the milliseconds since its last delivery, and its delivery count."""
 
     message_id: Text

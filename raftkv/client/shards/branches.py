@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import TypeVar, cast
+from typing import cast
 
 from raftkv.client.address import Address
 from raftkv.client.protocol import ClientProtocol, Close, Effect, Outcome, Slot, Via
-
-_Result = TypeVar("_Result")
 
 
 def branch_of(slot: Slot, core: ClientProtocol, node: Address | None = None) -> Slot:
@@ -17,21 +15,21 @@ def branch_of(slot: Slot, core: ClientProtocol, node: Address | None = None) -> 
     return slot.branches.get(key) or slot.branches.setdefault(key, core.slot())
 
 
-def via(branch: Slot, flow: Generator[Effect, Outcome, _Result]) -> Generator[Effect, Outcome, _Result]:
+def via[Result](branch: Slot, flow: Generator[Effect, Outcome, Result]) -> Generator[Effect, Outcome, Result]:
     """Run `flow` with its effects on the connection of `branch`."""
     outcome: Outcome = None
     try:
         while True:
             outcome = yield Via(branch, flow.send(outcome))
     except StopIteration as stop:
-        return cast("_Result", stop.value)
+        return cast("Result", stop.value)
     finally:
         flow.close()
 
 
-def unless_outdated(
-    slot: Slot, flow: Generator[Effect, Outcome, _Result], is_outdated: Callable[[], bool]
-) -> Generator[Effect, Outcome, _Result | None]:
+def unless_outdated[Result](
+    slot: Slot, flow: Generator[Effect, Outcome, Result], is_outdated: Callable[[], bool]
+) -> Generator[Effect, Outcome, Result | None]:
     """Run `flow` on the unconnected `slot`. Return None if `is_outdated` before any node has accepted the connection.
 
     The flow has then sent no command. A rejected node may have revealed that another group is the right one.
@@ -45,6 +43,6 @@ def unless_outdated(
             if isinstance(effect, Close) and slot.handshakes == handshakes and is_outdated():
                 return None
     except StopIteration as stop:
-        return cast("_Result", stop.value)
+        return cast("Result", stop.value)
     finally:
         flow.close()

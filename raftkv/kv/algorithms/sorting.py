@@ -9,17 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from itertools import chain
-from typing import Any, Final, TypeVar
-
-_Item = TypeVar("_Item")
+from typing import Any, Final
 
 RUN_ITEMS: Final = 8_192
 """The items that are sorted at once, which takes a few milliseconds."""
 
 
-def sorted_in_runs(
-    items: Iterable[_Item], *, key: Callable[[_Item], Any] | None = None, reverse: bool = False
-) -> list[_Item]:
+def sorted_in_runs[Item](
+    items: Iterable[Item], *, key: Callable[[Item], Any] | None = None, reverse: bool = False
+) -> list[Item]:
     """Return what `sorted` returns, including the order of equal items."""
     found: list[Any] = list(items)
     if len(found) <= RUN_ITEMS:

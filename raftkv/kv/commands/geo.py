@@ -85,7 +85,7 @@ def _parse_geoadd(args: Sequence[bytes]) -> Command:
     words, rest = {word.upper() for word in args[2:start]}, args[start:]
     if len(rest) % 3 or not rest or {b"NX", b"XX"} <= words:
         fail(SYNTAX_ERROR)
-    scores = [float(score_at(position)) for position in map(_position, rest[::3], rest[1::3])]
+    scores = [float(score_at(position)) for position in map(_position, rest[::3], rest[1::3], strict=False)]
     return AddPlaces(args[1], tuple(zip(rest[2::3], scores, strict=True)), parse_add_options(words))
 
 

@@ -8,7 +8,7 @@ together, and wrappers cannot nest.
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import Annotated, ClassVar, Generic, Self, TypeVar
+from typing import Annotated, ClassVar, Self, TypeVar
 
 from msgspec import Meta, structs
 
@@ -21,8 +21,6 @@ from raftkv.kv.replies import Reply
 Database = Annotated[int, Meta(ge=0, lt=DATABASES)]
 
 InnerRead = TypeVar("InnerRead", bound=Read)
-InnerWrite = TypeVar("InnerWrite", bound=Write)
-InnerBlocking = TypeVar("InnerBlocking", bound=Blocking)
 
 
 def _apply_in(database: int, command: Read | Write, changes: Changes) -> Reply:
@@ -30,7 +28,7 @@ def _apply_in(database: int, command: Read | Write, changes: Changes) -> Reply:
         return command.apply(changes)
 
 
-class ReadIn(Read, Generic[InnerRead], frozen=True, array_like=True, gc=False, tag=400):
+class ReadIn[InnerRead: Read](Read, frozen=True, array_like=True, gc=False, tag=400):
     """A read in `database`."""
 
     since_version: ClassVar[int] = 2
@@ -56,7 +54,7 @@ class ReadIn(Read, Generic[InnerRead], frozen=True, array_like=True, gc=False, t
         return _apply_in(self.database, self.command, changes)
 
 
-class WriteIn(Write, Generic[InnerWrite], frozen=True, array_like=True, gc=False, tag=401):
+class WriteIn[InnerWrite: Write](Write, frozen=True, array_like=True, gc=False, tag=401):
     """A write in `database`."""
 
     since_version: ClassVar[int] = 2
@@ -74,7 +72,7 @@ class WriteIn(Write, Generic[InnerWrite], frozen=True, array_like=True, gc=False
         return _apply_in(self.database, self.command, changes)
 
 
-class BlockingIn(Blocking, Generic[InnerBlocking], frozen=True, array_like=True, gc=False, tag=402):
+class BlockingIn[InnerBlocking: Blocking](Blocking, frozen=True, array_like=True, gc=False, tag=402):
     """One attempt of a blocking command in `database`.
 
     A push wakes the clients that wait for that key name in any database. So each database has its own `group`: a client

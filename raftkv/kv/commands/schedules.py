@@ -46,7 +46,7 @@ def _parse_declare(args: Sequence[bytes]) -> Command:
     after, *names = (bounded(word, "a name", MAX_NAME_BYTES) for word in args[1:])
     if len(names) % 3:
         fail("each declaration is a queue, a task name and a schedule")
-    return DeclareSchedules(after, tuple(map(Declaration, names[::3], names[1::3], names[2::3])))
+    return DeclareSchedules(after, tuple(map(Declaration, names[::3], names[1::3], names[2::3], strict=False)))
 
 
 FAMILY.declare(

@@ -40,7 +40,7 @@ Lease ids, revisions and tickets count up from 1 and are never reused.
 
 from __future__ import annotations
 
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -89,18 +89,17 @@ HOME_TABLES_OF_VERSION_8: Final = (
 HOME_TABLES: Final = (*HOME_TABLES_OF_VERSION_8, TASK_PROFILE_DATABASES, TASK_DATABASES, TASK_EDGES, HISTORY_GAP)
 """The rows that only the home group of a sharded cluster has: all but those that feeds use."""
 
-_Record = TypeVar("_Record")
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
-class Table(Generic[_Record]):
+class Table[Record]:
     """The rows under one prefix, which hold records of one type. With an empty prefix, names are whole row keys."""
 
-    def __init__(self, prefix: bytes, record: type[_Record]) -> None:
+    def __init__(self, prefix: bytes, record: type[Record]) -> None:
         self.prefix = prefix
         self._decoder = msgspec.msgpack.Decoder(record)
 
-    def decode(self, row: bytes) -> _Record:
+    def decode(self, row: bytes) -> Record:
         """The record in `row`. Raises `StateDamaged` if it is none: an error reply would differ between replicas."""
         try:
             return self._decoder.decode(row)
@@ -109,12 +108,12 @@ class Table(Generic[_Record]):
                 f"a row of the state is corrupt ({error}); restart the node to rebuild its state"
             ) from error
 
-    def get(self, keys: Keyspace, name: bytes = b"") -> _Record | None:
+    def get(self, keys: Keyspace, name: bytes = b"") -> Record | None:
         """The record called `name`, if there is one."""
         row = keys.row(self.prefix + name)
         return None if row is None else self.decode(row)
 
-    def put(self, changes: Changes, name: bytes, record: _Record | None) -> None:
+    def put(self, changes: Changes, name: bytes, record: Record | None) -> None:
         """Store `record` under `name`; None deletes it."""
         changes.put_ordered(self.prefix + name, None if record is None else _encoder.encode(record))
 

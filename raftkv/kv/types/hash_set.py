@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from xxhash import xxh3_64_digest
 
@@ -29,8 +29,6 @@ from raftkv.kv.store import ROW_KEYS
 from raftkv.kv.types import conversion, packed, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, VALUE_ROW, Collection
 from raftkv.kv.types.hash_ttl import hidden_fields, is_expired, may_hide_fields, persist_fields
-
-_Element = TypeVar("_Element")
 
 MAX_NAME_BYTES: Final = SIZE_LIMITS.name_bytes
 """The maximum length of a hash field or set member, at the newest version."""
@@ -125,7 +123,7 @@ def live_names(keys: Keyspace, collection: Collection) -> Iterator[bytes]:
     return names_of(keys, collection)
 
 
-def visited(keys: Keyspace, collection: Collection, elements: Iterable[_Element]) -> Iterator[_Element]:
+def visited[Element](keys: Keyspace, collection: Collection, elements: Iterable[Element]) -> Iterator[Element]:
     """Iterate over the decoded `elements` of a packed collection, and charge only for those that the caller takes."""
     keys.layout_work(collection.count >> _SKIP_SHIFT)
     size = 0 if collection.kind == SORTED_SET else len(collection.packed) // collection.count  # as version 3 counts

@@ -54,14 +54,16 @@ class Mark(Struct, frozen=True):
 
 
 @overload
-def command(function: _Function, /) -> _Function: ...
+def command[Function: Callable[..., Any]](function: _Function, /) -> _Function: ...
 
 
 @overload
 def command(*, version: int = 1, name: str | None = None) -> Callable[[_Function], _Function]: ...
 
 
-def command(function: _Function | None = None, /, *, version: int = 1, name: str | None = None) -> Any:
+def command[Function: Callable[..., Any]](
+    function: _Function | None = None, /, *, version: int = 1, name: str | None = None
+) -> Any:
     """Mark a method of a `Machine` as a command, which may change the state.
 
     Every process that follows the machine runs all commands in the same order. A command must therefore be
@@ -82,7 +84,7 @@ def command(function: _Function | None = None, /, *, version: int = 1, name: str
     return mark if function is None else mark(function)
 
 
-def query(function: _Function, /) -> _Function:
+def query[Function: Callable[..., Any]](function: _Function, /) -> _Function:
     """Mark a method of a `Machine` as a query, which must not change the state. Only the calling process runs it."""
     setattr(function, _MARK, Mark(function.__name__))
     return function

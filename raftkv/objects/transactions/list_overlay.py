@@ -159,7 +159,7 @@ class ListOverlay(Overlay):
         front, kept, back = [*self._front.added], await self._kept(), [*reversed(self._back.added)]
         indexes = kept[part_at(len(front))]
         stored = await self._read(b"LRANGE", b"%d" % indexes[0], b"%d" % indexes[-1]) if indexes else []
-        middle = map(self._replaced.get, indexes, stored)
+        middle = map(self._replaced.get, indexes, stored, strict=False)
         return [*front[part_at(0)], *middle, *back[part_at(len(front) + len(kept))]]
 
     async def _set(self, index: int, value: bytes) -> bytes | ReplyError:

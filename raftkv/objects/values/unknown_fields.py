@@ -116,7 +116,7 @@ def _agree(known: Any, stored: Any) -> bool:
     if isinstance(known, dict) and isinstance(stored, dict):
         return all(_agree(known[key], stored[key]) for key in known if key in stored)
     if isinstance(known, list) and isinstance(stored, list):
-        return all(map(_agree, known, stored))
+        return all(map(_agree, known, stored, strict=False))
     return bool(known == stored)
 
 

@@ -13,16 +13,13 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Generic, TypeVar
-
-_Item = TypeVar("_Item")
 
 
-class FairQueue(Generic[_Item]):
+class FairQueue[Item]:
     """A queue of items from numbered senders. `push` and `pop` take logarithmic time."""
 
     def __init__(self) -> None:
-        self._by_arrival: OrderedDict[int, tuple[int, int, int, _Item]] = OrderedDict()  # finish, sender, cost, item
+        self._by_arrival: OrderedDict[int, tuple[int, int, int, Item]] = OrderedDict()  # finish, sender, cost, item
         self._by_finish: list[tuple[int, int]] = []  # a heap of (finish, arrival); may be stale
         self._arrivals = 0
         self._cost = 0
@@ -33,7 +30,7 @@ class FairQueue(Generic[_Item]):
         self.senders: dict[int, int] = {}
         """The senders with queued items, and the virtual finish time of each one's last item."""
 
-    def push(self, sender: int, cost: int, item: _Item) -> None:
+    def push(self, sender: int, cost: int, item: Item) -> None:
         """Add `item`. Its `cost` must be at least 1."""
         finish = self.senders[sender] = max(self._served, self.senders.get(sender, 0)) + cost
         self._arrivals += 1
@@ -50,7 +47,7 @@ class FairQueue(Generic[_Item]):
         own = max(self.senders.get(sender, 0) - self._served, 0) + cost
         return min(self._cost + more_cost, 2 * own * (len(self.senders) + more_senders))
 
-    def pop(self) -> _Item:
+    def pop(self) -> Item:
         """Remove and return the next item.
 
         Raises:
@@ -70,7 +67,7 @@ class FairQueue(Generic[_Item]):
             del self.senders[sender]
         return item
 
-    def keep(self, stays: Callable[[_Item], bool]) -> None:
+    def keep(self, stays: Callable[[Item], bool]) -> None:
         """Drop the items for which `stays` is false. It is called in arrival order."""
         self._by_arrival = OrderedDict(
             [(arrival, place) for arrival, place in self._by_arrival.items() if stays(place[-1])]

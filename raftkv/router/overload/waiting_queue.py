@@ -10,22 +10,18 @@ been released, or when it is revoked. So overdrafts do not add up.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-_Client = TypeVar("_Client")
-_State = TypeVar("_State")
 
 
-class WaitingQueue(Generic[_Client, _State]):
+class WaitingQueue[Client, State]:
     """The waiting clients of one budget."""
 
     def __init__(self) -> None:
-        self.clients: dict[_Client, _State] = {}
+        self.clients: dict[Client, State] = {}
         """Oldest first, each with what the budget knows about it. A client joins by being added here."""
-        self.overdraft: _Client | None = None
+        self.overdraft: Client | None = None
         self._still_holds: Callable[[], bool] | None = None
 
-    def grant(self, can_use: Callable[[_Client], bool] = lambda client: True) -> _Client | None:
+    def grant(self, can_use: Callable[[Client], bool] = lambda client: True) -> Client | None:
         """If the overdraft is free, give it to the oldest client that `can_use` it, and return that client."""
         if self.overdraft is not None or (self._still_holds is not None and self._still_holds()):
             return None
@@ -37,7 +33,7 @@ class WaitingQueue(Generic[_Client, _State]):
         """Free the overdraft. Its client keeps its place."""
         self.overdraft = None
 
-    def leave(self, client: _Client, still_holds: Callable[[], bool] | None = None) -> None:
+    def leave(self, client: Client, still_holds: Callable[[], bool] | None = None) -> None:
         """Remove `client`, if it waits. Its overdraft, if any, passes on once it no longer `still_holds` the memory."""
         self.clients.pop(client, None)
         if client is self.overdraft:

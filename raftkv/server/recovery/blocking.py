@@ -5,16 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from raftkv.threads import NodeThread
 
-_Result = TypeVar("_Result")
 
-
-def in_thread(work: Callable[[], _Result]) -> asyncio.Future[_Result]:
+def in_thread[Result](work: Callable[[], Result]) -> asyncio.Future[Result]:
     """Start `work`, and return the future of its result."""
-    future: Future[_Result] = Future()
+    future: Future[Result] = Future()
     future.set_running_or_notify_cancel()
 
     def run() -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -110,7 +110,7 @@ class _Event:
         self.next: _Event | None = None
 
 
-class _Search(Generic[State]):
+class _Search[State: Hashable]:
     """One search for a linearization of `history`."""
 
     def __init__(self, history: Sequence[Call], model: Model[State], max_visited: int) -> None:
@@ -213,7 +213,7 @@ class _Search(Generic[State]):
         )
 
 
-def check(history: Sequence[Call], model: Model[State], max_visited: int = MAX_VISITED) -> Finding:
+def check[State: Hashable](history: Sequence[Call], model: Model[State], max_visited: int = MAX_VISITED) -> Finding:
     """Check `history` against `model`.
 
     Args:
@@ -227,7 +227,7 @@ def check(history: Sequence[Call], model: Model[State], max_visited: int = MAX_V
     return _Search(history, model, max_visited).run()
 
 
-def check_by_key(
+def check_by_key[State: Hashable](
     history: Iterable[Call], model: Model[State], key_of: Callable[[Any], Hashable], max_visited: int = MAX_VISITED
 ) -> dict[Hashable, Finding]:
     """Check the operations of each key separately. The history is linearizable if every part is; see `overall`.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from raftkv.kv.replies import OK, Failure, Pushes, Reply
 from raftkv.sim.env.clock import Schedule
@@ -42,8 +42,7 @@ class Call:
     database: int = 0
 
 
-_Result = TypeVar("_Result")
-Program: TypeAlias = Generator[Call | int, Reply, _Result]
+type Program[_Result] = Generator[Call | int, Reply, _Result]
 
 
 @dataclass(eq=False)

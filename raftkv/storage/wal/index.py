@@ -70,7 +70,7 @@ class LogIndex:
     @property
     def term_runs(self) -> tuple[EntryId, ...]:
         """The first entry of each run of equal terms, oldest first."""
-        return tuple(map(EntryId, self._run_first, self._run_term))
+        return tuple(map(EntryId, self._run_first, self._run_term, strict=False))
 
     def add_segment(self, id_: int) -> None:
         """Direct later appends to segment `id_`."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import IntEnum
-from typing import Annotated, Generic, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -22,8 +22,6 @@ from raftkv.objects.machine import state as machine_state
 from raftkv.objects.machine.records import Saved
 from raftkv.objects.machine.state import MachineState, Outcome, Raised, Returned, Superseded
 from tests.objects.machines import Account, Bank, NewBank
-
-Item = TypeVar("Item")
 
 
 def deposit(state: MachineState, who: str, amount: int, time_ms: int) -> Outcome | None:
@@ -239,7 +237,7 @@ def test_a_type_that_no_annotation_names_is_restored(command: str) -> None:
     assert repr(other.machine) == repr(state.machine)
 
 
-class Box(msgspec.Struct, Generic[Item]):
+class Box[Item](msgspec.Struct):
     """Holds something."""
 
     item: Item

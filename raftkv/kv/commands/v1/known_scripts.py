@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Final, NoReturn, TypeAlias
+from typing import ClassVar, Final, NoReturn
 
 from raftkv.errors import InvariantBroken
 from raftkv.kv.command import Read, Spec, Write
@@ -133,7 +133,7 @@ class _Calls:
         raise InvariantBroken(f"unexpected reply to {name} in a script: {reply!r}")
 
 
-Run: TypeAlias = Callable[[_Calls, tuple[bytes, ...], tuple[bytes, ...]], Reply]
+type Run = Callable[[_Calls, tuple[bytes, ...], tuple[bytes, ...]], Reply]
 
 
 # Numbers, which in Lua are all doubles.

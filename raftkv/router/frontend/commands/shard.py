@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -15,8 +14,6 @@ from raftkv.router.connection import Connection, Handler
 from raftkv.router.frontend.commands.context import CommandContext
 from raftkv.router.frontend.commands.refusals import refusals
 from raftkv.router.shards.map_readers import MapReaders
-
-_Document = TypeVar("_Document")
 
 
 def shard_handlers(context: CommandContext, readers: MapReaders) -> dict[str, Handler]:
@@ -64,7 +61,7 @@ def shard_handlers(context: CommandContext, readers: MapReaders) -> dict[str, Ha
     return {name: refusals()(handler) for name, handler in handlers.items()}
 
 
-def _parse(data: bytes, kind: type[_Document]) -> _Document:
+def _parse[Document](data: bytes, kind: type[Document]) -> Document:
     try:
         step = msgspec.json.decode(data, type=kind)
         msgspec.msgpack.encode(step)  # JSON has integers that the log cannot hold
