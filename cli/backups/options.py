@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -15,17 +15,17 @@ from raftkv_cli.config.options import Setting
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.history.options import MomentType
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
-
-def key_option(help: str = "The file with the passphrase of an encrypted backup.") -> Callable[[_Function], _Function]:
+def key_option[Function: Callable[..., Any]](
+    help: str = "The file with the passphrase of an encrypted backup.",
+) -> Callable[[Function], Function]:
     """Return the option for the setting `backup_key_file`, which nodes use for scheduled backups."""
     return click.option(
         "--backup-key-file", "--key-file", cls=Setting, type=UserPath(dir_okay=False), show_envvar=True, help=help
     )
 
 
-def replay_options[Function: Callable[..., Any]](command: _Function) -> _Function:
+def replay_options[Function: Callable[..., Any]](command: Function) -> Function:
     """Add the options that select a state of a continuous backup."""
     at = click.option("--at", type=MomentType(), help="A moment of the continuous backup in SRC.  [default: the last]")
     log = click.option("--log", metavar="NAME", help="Which log, if several clusters or groups have written to SRC.")

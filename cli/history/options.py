@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from raftkv.errors import InvalidArguments
 from raftkv.history.moments import parse_moment
 from raftkv.history.protocol import Moment, Place
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class MomentType(click.ParamType[Moment]):
@@ -35,7 +33,7 @@ class PositionType(MomentType):
         return moment
 
 
-def position_option(name: str, help: str) -> Callable[[_Function], _Function]:
+def position_option[Function: Callable[..., Any]](name: str, help: str) -> Callable[[Function], Function]:
     """Return an option that names a write."""
     return click.option(name, type=PositionType(), metavar="POSITION", help=help)
 
@@ -47,7 +45,7 @@ def moment_from(at: Moment | None, before: Place | None) -> Moment | None:
     return at if before is None else before.before()
 
 
-def selection_options[Function: Callable[..., Any]](function: _Function) -> _Function:
+def selection_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add --key and --db to a command."""
     key = "Only keys that match this glob pattern; may be repeated. A backslash escapes * ? [ and itself. A file is raftfs:PATH."
     database = "Only this database.  [default: the URL's, or all]"

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from msgspec.structs import asdict
@@ -33,8 +33,6 @@ from raftkv_cli.output import json_option, print_json, print_paragraph, print_ta
 from raftkv_cli.shards.display import print_groups
 from raftkv_cli.shards.option import group_option
 from raftkv_cli.shards.previews import print_impact, print_plan
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
@@ -96,7 +94,7 @@ def _parse_slots(ctx: click.Context, param: click.Parameter, text: str | None) -
     return range(int(found[1]), int(found[2]) + 1)
 
 
-def _split_options(default_slots: str) -> Callable[[_Function], _Function]:
+def _split_options[Function: Callable[..., Any]](default_slots: str) -> Callable[[Function], Function]:
     """Return the names and the options that `add` and `split` share."""
     names = click.argument("names", metavar="NAME…", nargs=-1, required=True)
     slots = click.option(
@@ -124,7 +122,7 @@ def _split_options(default_slots: str) -> Callable[[_Function], _Function]:
     return lambda function: names(slots(pause(timeout(function))))
 
 
-def _ignore_options[Function: Callable[..., Any]](function: _Function) -> _Function:
+def _ignore_options[Function: Callable[..., Any]](function: Function) -> Function:
     for name, harm in reversed(HAZARDS.items()):
         function = click.option(f"--ignore-{name}", name, is_flag=True, help=f"Go on although {harm}.")(function)
     return function

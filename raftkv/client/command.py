@@ -142,22 +142,22 @@ def encode(value: Value) -> bytes:
     return (float if isinstance(value, float) else int).__repr__(value).encode()  # bypass the repr of IntEnum
 
 
-def read[AsBytes](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
+def read[AsBytes, AsText](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a command that reads keys."""
     return Command(tuple(map(encode, args)), Kind.READ, shape)
 
 
-def about_node[AsBytes](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
+def about_node[AsBytes, AsText](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a side-effect-free command that queries the node itself."""
     return Command(tuple(map(encode, args)), Kind.NODE, shape)
 
 
-def write[AsBytes](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
+def write[AsBytes, AsText](shape: Callable[[Answer], AsBytes], *args: Value) -> Command[AsBytes, AsText]:
     """Build a command that writes keys."""
     return Command(tuple(map(encode, args)), Kind.WRITE, shape)
 
 
-def of_each_key[AsBytes](
+def of_each_key[AsBytes, AsText](
     kind: Kind, shape: Callable[[Answer], AsBytes], name: str, keys: Sequence[Value]
 ) -> Command[AsBytes, AsText]:
     """Build a command that does the same to each of `keys`, which may be in any slots."""
@@ -174,7 +174,7 @@ def _format_ms(seconds: float) -> bytes:
     return b"%d" % max(int(seconds * 1000), 1)
 
 
-def waiting_read[AsBytes](
+def waiting_read[AsBytes, AsText](
     shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value
 ) -> Command[AsBytes, AsText]:
     """Build a read that blocks for up to `waits_s` seconds, sent in milliseconds after `option`.
@@ -188,7 +188,7 @@ def waiting_read[AsBytes](
     )
 
 
-def waiting_write[AsBytes](
+def waiting_write[AsBytes, AsText](
     shape: Callable[[Answer], AsBytes], waits_s: float, name: Value, option: Value, *args: Value
 ) -> Command[AsBytes, AsText]:
     """Like `waiting_read`, but for a write."""
@@ -204,7 +204,9 @@ def _check_wait(waits_s: float) -> None:
         raise InvalidRequest(f"timeout is {waits_s}; it must be from {SHORTEST_WAIT_S} to {LONGEST_WAIT_S:g} seconds")
 
 
-def blocking[AsBytes](shape: Callable[[Answer], AsBytes], waits_s: float, *args: Value) -> Command[AsBytes, AsText]:
+def blocking[AsBytes, AsText](
+    shape: Callable[[Answer], AsBytes], waits_s: float, *args: Value
+) -> Command[AsBytes, AsText]:
     """Build a write that blocks for up to `waits_s` seconds, sent as its last argument.
 
     Raises:

@@ -7,16 +7,13 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from raftkv.testing.member import CLEANUP_SECONDS
 from raftkv.testing.time_limit import has_limit
 
-_P = ParamSpec("_P")
-_Result = TypeVar("_Result")
 
-
-def settle[Result](done: Future[_Result], work: Callable[[], _Result]) -> None:
+def settle[Result](done: Future[Result], work: Callable[[], Result]) -> None:
     """Give `done` the result or the exception of `work`."""
     try:
         done.set_result(work())
@@ -42,9 +39,9 @@ class TaskThread:
         """Whether all its calls have returned."""
         return self._latest is None or self._latest.done()
 
-    def submit(self, work: Callable[[], _Result]) -> Future[_Result]:
+    def submit[Result](self, work: Callable[[], Result]) -> Future[Result]:
         """Have the thread call `work`. That cannot be cancelled."""
-        done: Future[_Result] = Future()
+        done: Future[Result] = Future()
         done.set_running_or_notify_cancel()
         self._latest = done
         self._calls.put((done, work))
@@ -65,7 +62,9 @@ class LoopExecutor(ThreadPoolExecutor):
         self._task_threads: list[TaskThread] = []
         self._serves_tasks = True
 
-    def submit(self, function: Callable[_P, _Result], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_Result]:
+    def submit[**P, Result](
+        self, function: Callable[P, Result], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Future[Result]:
         if not (self._serves_tasks and has_limit()):
             return super().submit(function, *args, **kwargs)
         thread = next((each for each in self._task_threads if each.is_idle), None)

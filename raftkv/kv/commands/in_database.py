@@ -8,7 +8,7 @@ together, and wrappers cannot nest.
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import Annotated, ClassVar, Self, TypeVar
+from typing import Annotated, ClassVar, Generic, Self, TypeVar
 
 from msgspec import Meta, structs
 
@@ -20,7 +20,10 @@ from raftkv.kv.replies import Reply
 
 Database = Annotated[int, Meta(ge=0, lt=DATABASES)]
 
+# ruff: noqa: UP046 - `command_codec` evaluates the fields in this module, where type parameters would be unknown
 InnerRead = TypeVar("InnerRead", bound=Read)
+InnerWrite = TypeVar("InnerWrite", bound=Write)
+InnerBlocking = TypeVar("InnerBlocking", bound=Blocking)
 
 
 def _apply_in(database: int, command: Read | Write, changes: Changes) -> Reply:
@@ -28,7 +31,7 @@ def _apply_in(database: int, command: Read | Write, changes: Changes) -> Reply:
         return command.apply(changes)
 
 
-class ReadIn[InnerRead: Read](Read, frozen=True, array_like=True, gc=False, tag=400):
+class ReadIn(Read, Generic[InnerRead], frozen=True, array_like=True, gc=False, tag=400):
     """A read in `database`."""
 
     since_version: ClassVar[int] = 2
@@ -54,7 +57,7 @@ class ReadIn[InnerRead: Read](Read, frozen=True, array_like=True, gc=False, tag=
         return _apply_in(self.database, self.command, changes)
 
 
-class WriteIn[InnerWrite: Write](Write, frozen=True, array_like=True, gc=False, tag=401):
+class WriteIn(Write, Generic[InnerWrite], frozen=True, array_like=True, gc=False, tag=401):
     """A write in `database`."""
 
     since_version: ClassVar[int] = 2
@@ -72,7 +75,7 @@ class WriteIn[InnerWrite: Write](Write, frozen=True, array_like=True, gc=False, 
         return _apply_in(self.database, self.command, changes)
 
 
-class BlockingIn[InnerBlocking: Blocking](Blocking, frozen=True, array_like=True, gc=False, tag=402):
+class BlockingIn(Blocking, Generic[InnerBlocking], frozen=True, array_like=True, gc=False, tag=402):
     """One attempt of a blocking command in `database`.
 
     A push wakes the clients that wait for that key name in any database. So each database has its own `group`: a client

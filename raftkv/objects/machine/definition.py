@@ -43,7 +43,6 @@ from raftkv.objects.values.untyped_parts import UntypedParts
 from raftkv.objects.values.value_parts import plain_scalar, real_date, with_defaults
 
 _MARK: Final = "_raftkv_mark"
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class Mark(Struct, frozen=True):
@@ -54,15 +53,17 @@ class Mark(Struct, frozen=True):
 
 
 @overload
-def command[Function: Callable[..., Any]](function: _Function, /) -> _Function: ...
+def command[Function: Callable[..., Any]](function: Function, /) -> Function: ...
 
 
 @overload
-def command(*, version: int = 1, name: str | None = None) -> Callable[[_Function], _Function]: ...
+def command[Function: Callable[..., Any]](
+    *, version: int = 1, name: str | None = None
+) -> Callable[[Function], Function]: ...
 
 
 def command[Function: Callable[..., Any]](
-    function: _Function | None = None, /, *, version: int = 1, name: str | None = None
+    function: Function | None = None, /, *, version: int = 1, name: str | None = None
 ) -> Any:
     """Mark a method of a `Machine` as a command, which may change the state.
 
@@ -75,7 +76,7 @@ def command[Function: Callable[..., Any]](
         name: The command that this method is an older version of. By default, the method's own name.
     """
 
-    def mark(method: _Function) -> _Function:
+    def mark(method: Function) -> Function:
         if version < 1:
             raise InvalidSettings(f"a command's version must be at least 1, not {version}")
         setattr(method, _MARK, Mark(name or method.__name__, version))
@@ -84,7 +85,7 @@ def command[Function: Callable[..., Any]](
     return mark if function is None else mark(function)
 
 
-def query[Function: Callable[..., Any]](function: _Function, /) -> _Function:
+def query[Function: Callable[..., Any]](function: Function, /) -> Function:
     """Mark a method of a `Machine` as a query, which must not change the state. Only the calling process runs it."""
     setattr(function, _MARK, Mark(function.__name__))
     return function
