@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 
 import pytest
@@ -15,12 +16,14 @@ from raftkv.membership.leaving import Leaving
 from raftkv.node.assembly import NodeAssembly
 from raftkv.node.shutdown import GracefulShutdown
 from raftkv.router.frontend.front_end import FrontEnd
+from raftkv.server.peer_transport import PeerNetwork
 from raftkv.sim.checkers.leaving import LeavingChecker
 from tests.membership import test_attendance as attendance
 from tests.membership import test_temporary_members as temporary
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
+from tests.server import test_peer_link as links
 from tests.sim.test_lifecycle import AUTO_REMOVAL, PREFERRED_LEADER, SHUTDOWNS, VISITORS
 
 AT_MINIMUM = replace(AUTO_REMOVAL, nodes=3, spares=3)
@@ -163,3 +166,12 @@ def a_demoted_founder_is_dialed_seldom(patch: pytest.MonkeyPatch) -> None:
     """Every member is taken for one that joined."""
     merge = Attendance._merge
     patch.setattr(Attendance, "_merge", lambda self, new: merge(self, replace(new, kind=MemberKind.JOINED)))
+
+
+_DIALED_IN_TIME = links.test_a_dormant_member_is_dialed_while_a_new_node_at_its_address_listens
+
+
+@plant("founder-is-dialed", by=Checks((partial(_DIALED_IN_TIME, asyncio.run, "127.0.0.1", 0),)))
+def a_wiped_standby_is_dialed_too_late(patch: pytest.MonkeyPatch) -> None:
+    """A stopped standby is dialed seldom even if its address is free."""
+    patch.setattr(PeerNetwork, "is_occupied", lambda self, address: True)
