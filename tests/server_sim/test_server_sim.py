@@ -35,9 +35,9 @@ def test_a_cluster_survives_a_vanished_machine():
 
 @pytest.mark.parametrize("scenario", ["vanished-founder-still-seems-connected", "moved-founder-returns-empty"])
 def test_a_wiped_founder_is_found(scenario):
-    done = simulate("--script", scenario, "--seeds", 2)
+    done = simulate("--script", scenario, "--seeds", 6)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "2 seeds were checked to their end without an excuse" in done.stdout
+    assert "6 seeds were checked to their end without an excuse" in done.stdout
 
 
 def test_a_repair_waits_for_a_node_that_several_founders_refuse():
