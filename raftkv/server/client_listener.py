@@ -128,7 +128,9 @@ class ClientServer(ClientConnections):
     async def listen_on(self, bound: socket.socket) -> None:
         """Accept clients at a Unix socket, as at the client port. The caller still closes `bound`."""
         protocol, loop = partial(ClientConnection, self), asyncio.get_running_loop()
-        self._add_listener(await loop.create_unix_server(protocol, sock=bound.dup(), backlog=BACKLOG), protocol)
+        # The name that the socket was bound to is out of date, so asyncio must neither examine nor remove it.
+        server = await loop.create_unix_server(protocol, sock=bound.dup(), backlog=BACKLOG, cleanup_socket=False)
+        self._add_listener(server, protocol)
 
     def _add_listener(self, server: asyncio.Server, protocol: Callable[[], asyncio.Protocol]) -> None:
         self._listeners.append(_Listener(server, ports_of(server), protocol))
