@@ -171,10 +171,9 @@ def init(
 ) -> None:
     """Write the settings and credentials of a secure cluster.
 
-    DIR/NAME holds everything that the node NAME needs: raftkv.toml, the cluster secret, the default user's password and
-    its certificates. DIR/client.toml holds the settings for the other commands, and DIR/operator.toml those for `raftkv
-    bootstrap`, `recover`, `backup restore` and `config set`. No file is ever overwritten. Needs the cryptography
-    package.
+    DIR/NAME holds all that the node NAME needs: raftkv.toml, the cluster secret, the default user's password and its
+    certificates. DIR/operator.toml has the settings for `raftkv bootstrap`, `recover`, `backup restore` and `config
+    set`, and DIR/client.toml those for the other commands. No file is ever overwritten. Needs the cryptography package.
 
     \b
     Example:

@@ -28,10 +28,9 @@ def test_the_workflow_runs_the_commands_of_the_readme(job):
     assert [step["run"] for step in job["steps"] if step.get("run", "").startswith("make ")] == commands
 
 
-def test_the_workflow_covers_the_supported_pythons(job):
-    """The matrix has the oldest and the newest Python that the README names."""
-    supported = re.search(r"Python\s+(3\.\d+)\s+to\s+(3\.\d+)", README)
-    assert job["strategy"]["matrix"]["python"] == list(supported.groups())
+def test_the_workflow_uses_the_python_that_the_readme_names(job):
+    assert {"python-version-file": ".python-version"} in [step.get("with") for step in job["steps"]]
+    assert re.search(r"Python\s+(3\.\d+)", README)[1] == (ROOT / ".python-version").read_text().strip()
 
 
 def test_the_workflow_runs_every_job_of_ci():
