@@ -81,7 +81,7 @@ def test_a_node_levels_off_under_churn(tmp_path, days):
 @pytest.mark.long
 def test_failing_scripts_and_abandoned_reads_leak_nothing(tmp_path):
     """They only fill the log and caches, which have bounds. A leak would keep at least one object for each."""
-    steps = 3_000  # the caches still take about 700 objects between the two quarters
+    steps = 6_000  # after 750 steps, the caches may still take 2,000 objects
     young, old = age(tmp_path, ageing.fail_and_abandon, steps)
     assert lowest(old, "rows") <= max(sample["rows"] for sample in young)
     assert lowest(old, "allocations") < lowest(young, "allocations") + steps // 2
