@@ -171,7 +171,7 @@ def test_a_mutant_is_found(name: str) -> None:
 @pytest.mark.long
 def test_every_survival_is_swept() -> None:
     """Each operation that is asked for is crashed under every survival that the disk knows, and gets an error."""
-    outcome = swept("suspicion", only="manifest")
+    outcome = swept("uncertain tail", only="manifest")
     (report,) = outcome.workloads
     assert report.operations > 5
     assert report.crash_runs == len(Survival) * report.operations
