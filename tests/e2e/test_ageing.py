@@ -10,6 +10,7 @@ import signal
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
+from statistics import median
 
 import pytest
 
@@ -61,6 +62,11 @@ def lowest(samples, name):
     return min(sample[name] for sample in samples)
 
 
+def allocations(samples):
+    """Return the median, because a single sample may have 2,000 fewer than its neighbours."""
+    return median(sample["allocations"] for sample in samples)
+
+
 @pytest.mark.parametrize(
     "days", [pytest.param(120, marks=pytest.mark.long), pytest.param(365, marks=pytest.mark.exhaustive)]
 )
@@ -68,7 +74,7 @@ def test_a_node_levels_off_under_churn(tmp_path, days):
     """That holds for its rows, its memory, each kind of file, and the work of a checkpoint and of a restart."""
     young, old = age(tmp_path, lambda port, day: ageing.run_day(port, day, 20), days)
     assert lowest(old, "rows") < lowest(young, "rows") + 50
-    assert lowest(old, "allocations") < lowest(young, "allocations") + 2_000
+    assert allocations(old) < allocations(young) + 2_000
     for name in set().union(*old):
         if "LOG" in name:  # RocksDB's diagnostic log, whose bound of 1 MiB for each of two files is not scaled
             assert lowest(old, name) < 1.1 * (1 << 20)
@@ -81,7 +87,7 @@ def test_a_node_levels_off_under_churn(tmp_path, days):
 @pytest.mark.long
 def test_failing_scripts_and_abandoned_reads_leak_nothing(tmp_path):
     """They only fill the log and caches, which have bounds. A leak would keep at least one object for each."""
-    steps = 6_000  # after 750 steps, the caches may still take 2,000 objects
+    steps = 3_000  # the caches still take about 700 objects between the two quarters
     young, old = age(tmp_path, ageing.fail_and_abandon, steps)
     assert lowest(old, "rows") <= max(sample["rows"] for sample in young)
-    assert lowest(old, "allocations") < lowest(young, "allocations") + steps // 2
+    assert allocations(old) < allocations(young) + steps // 2
