@@ -7,8 +7,11 @@ from msgspec.structs import replace
 
 from raftkv.backup.pages import pages_of
 from raftkv.backup.retention import BackupSet, name_of
+from raftkv.continuous.catalog import Catalog
+from raftkv.continuous.selection import select
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Place, Time
+from raftkv.server.recovery.backups import backup_holding
 from tests.backup.samples import PASSPHRASE
 from tests.continuous.model import Bucket, Cluster
 from tests.kv.driver import Driver
@@ -44,6 +47,17 @@ def test_every_moment_since_the_oldest_full_backup_is_restored():
             assert cluster.bucket.restored(moment) == state
     with pytest.raises(BackupError, match="--at 16"):
         cluster.bucket.restored(Place(5))
+
+
+def test_a_moment_between_two_pieces_is_shown_as_the_time_of_the_last_write_before_it():
+    cluster = Cluster()
+    cluster.pieces(1)
+    cluster.back_up()
+    cluster.pieces(3)
+    written_ms = cluster.bucket.now_ms
+    cluster.pieces(1)
+    [replay] = select(Catalog(cluster.bucket.root, None), Time(written_ms + 500), None, pytest.fail).replays()
+    assert backup_holding(replay).until_ms == written_ms
 
 
 def test_a_position_inside_an_entry_is_restored():

@@ -79,10 +79,11 @@ def backup_holding(replay: Replay) -> Holding:
     """Return what a restore of `replay` would hold."""
     source, plan = replay.source, replay.plan
     term, until_ms = source.term, source.created_ms
-    if plan.pieces:
-        content = replay.log.read(plan.pieces[-1])
+    for piece in reversed(plan.pieces):  # for a moment between two pieces, the last one only confirms the end
+        content = replay.log.read(piece)
         if records := [record for record in content.records if record.index <= plan.place.index]:
             term, until_ms = records[-1].term, max(records[-1].clock_ms + content.offset_ms, 0)
+            break
     return Holding(
         bytes.fromhex(source.cluster_id),
         bytes.fromhex(source.first_cluster_id),
