@@ -6,17 +6,20 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
 
 from raftkv.codec.peer_messages import Health
 from raftkv.codec.status import NodeStatus
-from raftkv.raft.types import Member
+from raftkv.raft.membership import View
+from raftkv.raft.types import Configuration, Member
 from raftkv.server import client_listener
 from raftkv.server.http import Check
 from raftkv.server.server import Server
 from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.status import StatusReporter
 from raftkv.storage.identity import cluster_id
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.server import peer_doubles
@@ -102,6 +105,22 @@ def test_a_restarted_node_is_not_taken_for_the_process_before_it(run: Run, tmp_p
             await peer_doubles.close(second)
 
     run(main())
+
+
+@pytest.mark.parametrize(("admitted", "committed", "is_lost"), [(True, 8, False), (False, 8, True), (True, 4, True)])
+def test_a_member_that_was_replaced_after_the_end_of_this_log_has_not_lost_its_data(
+    admitted: bool, committed: int, is_lost: bool
+) -> None:
+    """The others are an empty node that has copied the log, and the directory from before a replacement at entry 5."""
+    view = View(Configuration((Member("n1", 101), Member("n2", 102)), ("n1", "n2")))
+    raft = SimpleNamespace(node="n1", leader=None, view=view, membership=SimpleNamespace(index=5))
+    health = Health((), 1, committed, None, "c:2", committed=committed, admitted=admitted)
+    reporter = SimpleNamespace(
+        _replica=SimpleNamespace(raft=raft),
+        _network=SimpleNamespace(connected=lambda name: SimpleNamespace(incarnation=999)),
+        _health=SimpleNamespace(latest=lambda name: health),
+    )
+    assert StatusReporter._has_lost_data(reporter, "n2") == is_lost
 
 
 def test_a_silent_node_is_not_reported_as_healthy(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
