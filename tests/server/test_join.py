@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import dataclasses
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -12,6 +15,7 @@ from structlog.testing import capture_logs
 from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Hello
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
+from raftkv.server import topology
 from raftkv.server.settings import Address, Contacts, NodeSettings
 from raftkv.server.startup.join import adopt_epoch, new_identity, warn_of_other_cluster
 from raftkv.storage.disk import OsDisk
@@ -74,5 +78,30 @@ def test_a_node_says_that_its_data_keep_it_from_joining(run: Run, own: bytes, sa
             )
         await peer_doubles.close(there)
         assert [entry["event"] for entry in logs] == said
+
+    run(main())
+
+
+def test_a_member_without_a_leader_is_not_refused_by_its_contact_as_another_node(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The refusal would say that it has another data directory."""
+    monkeypatch.setattr(topology, "MOVED_SECONDS", 0)
+
+    async def main() -> None:
+        contact, member = await peer_doubles.cluster("n1", "n4")
+        contact.network.set_peers({"n4": member.address}, {"n4": member.network.info.incarnation})
+        stop, sought = asyncio.Event(), []
+        own = SimpleNamespace(
+            _settings=dataclasses.replace(joining("raftkv"), secret=peer_doubles.SECRET, called=str),
+            _network=member.network,
+            _stop=stop,
+            _events=SimpleNamespace(warning=lambda event, **fields: pytest.fail(fields["reason"])),
+            seek=lambda node, address: sought.append(node),
+        )
+        replica = SimpleNamespace(raft=SimpleNamespace(leader=None), machine=SimpleNamespace(shards=None))
+        await topology.Topology._try_contact(own, replica, contact.address)
+        assert (sought, bool(contact.network.connected("n4"))) == (["n1"], True)
+        await peer_doubles.close(contact, member)
 
     run(main())

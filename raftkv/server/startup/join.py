@@ -24,7 +24,7 @@ from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import reach
-from raftkv.raft.types import HardState, Member, NodeId
+from raftkv.raft.types import HardState, Incarnation, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
@@ -52,10 +52,12 @@ async def find_cluster(
     stop: asyncio.Event,
     events: EventLogger,
     report: Callable[[str], object] = lambda reason: None,
+    *,
+    process: tuple[Incarnation, int] = (0, 0),
 ) -> Hello | None:
     """Ask `contacts` in turn until one answers, and return its `Hello`. Return None if `stop` is set first.
 
-    `report` gets the reason of each failed attempt.
+    `report` gets the reason of each failed attempt. For `process`, see `inquire`.
     """
     logged_reasons: dict[Address, str] = {}
     for contact in cycle(contacts):
@@ -63,7 +65,7 @@ async def find_cluster(
             break
         try:
             async with asyncio.timeout(INQUIRY_SECONDS):
-                return await inquire(settings, contact)
+                return await inquire(settings, contact, process=process)
         except (OSError, ProtocolError, TimeoutError) as error:
             reason = str(error) or f"no answer within {INQUIRY_SECONDS:g} s: is that the peer port of a node?"
         report(reason)
@@ -91,15 +93,21 @@ async def warn_of_other_cluster(
             events.warning("other_cluster", address=str(contact), reason=refusal_of(side, other.side))
 
 
-async def inquire(settings: NodeSettings, contact: Address, *, name: str | None = None) -> Hello:
+async def inquire(
+    settings: NodeSettings, contact: Address, *, name: str | None = None, process: tuple[Incarnation, int] = (0, 0)
+) -> Hello:
     """Ask the node at `contact` once for its name and cluster. `name` replaces this node's own.
+
+    A running member gives its incarnation and boot as `process`. Otherwise a contact that is connected to it would
+    refuse the inquiry as that of another node with its name.
 
     Raises:
         OSError: the node cannot be reached.
         ProtocolError: it refused, or is not a raftkv node.
     """
     peer, client = str(settings.peer_address), str(settings.client_address)
-    own = Hello(PROTOCOL_VERSION, b"", name or settings.name, 0, 0, 0, client, peer, secrets.token_bytes(NONCE_BYTES))
+    nonce = secrets.token_bytes(NONCE_BYTES)
+    own = Hello(PROTOCOL_VERSION, b"", name or settings.name, *process, 0, client, peer, nonce)
     own = replace(own, machine_version=MACHINE_VERSION)
     handshake = Handshake(
         own, settings.secret or b"", "", lambda hello: None, other_secrets=settings.handshake_secrets()
