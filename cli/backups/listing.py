@@ -93,7 +93,7 @@ def _print_others(backups: list[FullBackup]) -> None:
 
 
 def _print_scheduled(listing: Listing, location: Location) -> None:
-    print_line("There is no continuous backup, so restore and verify need the directory of a full backup. The newest:")
+    print_line("There is no continuous backup, so verify and restore --data-dir need one full backup. The newest:")
     backups = {log.name: log.backups for log in listing.logs}
     for newest in listing.restore:
         names = [backup.name for backup in backups[newest.log] if backup.index == newest.index]
