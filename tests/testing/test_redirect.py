@@ -1,10 +1,12 @@
 """After `Cluster.redirect`, nothing reaches the application's own cluster or directory, and each test starts empty."""
 
 import asyncio
+import multiprocessing
 import pickle
 import queue
 import shutil
 import threading
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -302,6 +304,22 @@ def test_pickles_of_objects_that_were_made_from_a_url_name_the_test_cluster(deve
             items_there["item"] = 1
             files_there.pipe("/file", b"text")
         assert (items.copy(), files.cat("/file")) == ({"item": 1}, b"text")
+
+
+def write_in_a_child(url, directory):
+    with raftkv.connect(url) as client:
+        client.set("child", "wrote")
+    with pytest.raises(raftkv.InvalidRequest, match="parent process"):
+        raftkv.Node(directory).start()
+
+
+@pytest.mark.long
+def test_a_child_that_is_not_forked_inherits_the_redirection(development, tmp_path):
+    with Cluster(1) as cluster, ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        cluster.redirect(development.url, tmp_path / "data")
+        pool.submit(write_in_a_child, development.url, tmp_path / "data").result(DEADLINE_SECONDS)
+        assert cluster.client.get("child") == b"wrote"
+    assert not (tmp_path / "data").exists()
 
 
 def test_a_directory_that_is_given_as_text_is_refused_with_the_remedy(cluster):
