@@ -133,6 +133,17 @@ def dead_standbys_outweigh_the_voters(patch):
     )
 
 
+@plant_in_servers("restore-asks", "backup-of-an-earlier-founding-is-dialed", pattern="serves a restored backup")
+def a_restored_node_ignores_callers_of_another_founding(patch):
+    """It serves beside a cluster that has a leader, and counts it as a member."""
+    veto = restore_guard.RestoreGuard.veto
+
+    def only_its_own(guard, caller):
+        return veto(guard, caller) if caller.first_cluster_id == guard._identity.first_cluster_id else None
+
+    patch.setattr(restore_guard.RestoreGuard, "veto", only_its_own)
+
+
 @plant_in_servers("old-copy-quorum", "copy-misses-a-voter", finds=rules.MARKS_COPY, pattern="without an answer")
 def a_copy_counts_once_a_majority_has_answered(patch):
     """It does not wait for the last voter, which may know a later term."""
