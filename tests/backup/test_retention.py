@@ -1,11 +1,13 @@
 """Retention deletes only this cluster's older scheduled backups, and only after a newer one has verified."""
 
 import shutil
+from contextlib import suppress
 from tempfile import TemporaryDirectory
 
 import pytest
 from msgspec.structs import replace
 
+from raftkv.backup import retention
 from raftkv.backup.archive import Backup
 from raftkv.backup.location import locate
 from raftkv.backup.manifest import MANIFEST_FILE
@@ -117,6 +119,23 @@ def test_opening_the_destination_names_the_newest_scheduled_backup_of_each_clust
         Backup(locate(str(tmp_path)))
     named = [part.split()[0].rstrip(")") for part in str(raised.value).split(f"{tmp_path}/")[1:]]
     assert named == [newest, name_of(other)]
+
+
+@pytest.mark.parametrize(("error", "count"), [(PermissionError, 2), (TimeoutError, 1)])
+def test_a_private_backup_of_another_account_does_not_stop_plain_ones(tmp_path, monkeypatch, error, count):
+    """A backup that the store merely fails to return does, because it may be encrypted."""
+    first, find_manifest = name_of(add(tmp_path, 1000)), retention.find_manifest
+
+    def refusing(location):
+        with retention.reported(location, "read"):
+            if first in str(location):
+                raise error
+        return find_manifest(location)
+
+    monkeypatch.setattr(retention, "find_manifest", refusing)
+    with suppress(BackupError):
+        add(tmp_path, 2000)
+    assert len(list(tmp_path.iterdir())) == count
 
 
 def test_no_plain_backup_follows_an_encrypted_one(tmp_path):
