@@ -8,11 +8,7 @@ import tracemalloc
 from collections.abc import Callable, Sequence
 from random import Random
 from types import FrameType
-from typing import TypeVar
 from zlib import crc32
-
-_Result = TypeVar("_Result")
-
 
 _INSTRUMENTED = 20 if "atheris" in sys.modules else 1
 """The factor by which instrumentation inflates call counts: it calls a tracer at every branch."""
@@ -39,7 +35,7 @@ def splits(data: bytes, most_single: int = 400) -> list[list[bytes]]:
     return ways
 
 
-def steps_of[Result](work: Callable[[], _Result]) -> tuple[_Result, int]:
+def steps_of[Result](work: Callable[[], Result]) -> tuple[Result, int]:
     """Return the result of `work` and its number of function calls, including C calls.
 
     The count measures work without a clock. In instrumented code it is a lower bound.
@@ -62,7 +58,7 @@ def steps_of[Result](work: Callable[[], _Result]) -> tuple[_Result, int]:
     return result, count // _INSTRUMENTED
 
 
-def peak_of[Result](work: Callable[[], _Result]) -> tuple[_Result, int]:
+def peak_of[Result](work: Callable[[], Result]) -> tuple[Result, int]:
     """Return the result of `work` and its peak additional memory in bytes."""
     running = tracemalloc.is_tracing()
     if not running:
@@ -77,7 +73,7 @@ def peak_of[Result](work: Callable[[], _Result]) -> tuple[_Result, int]:
             tracemalloc.stop()
 
 
-def bounded[Result](data: bytes, work: Callable[[], _Result], *, steps: int, peak_bytes: int) -> _Result:
+def bounded[Result](data: bytes, work: Callable[[], Result], *, steps: int, peak_bytes: int) -> Result:
     """Return the result of `work`. For a deterministic sample of inputs, also check its call count or peak memory."""
     chosen = crc32(data) % 16
     if chosen == 0:
@@ -106,7 +102,7 @@ class Recipe:
         """Read a little-endian number of `width` bytes."""
         return int.from_bytes(self.take(width), "little")
 
-    def choice(self, among: Sequence[_Result]) -> _Result:
+    def choice[Result](self, among: Sequence[Result]) -> Result:
         """Choose one of `among`."""
         return among[self.number() % len(among)]
 

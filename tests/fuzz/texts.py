@@ -30,8 +30,8 @@ def run(data: bytes) -> None:
     """Check that the input either raises `InvalidSettings` or survives a round trip."""
     kind, rest = data[:1], data[1:]
     text = rest.decode("utf-8", "surrogateescape")
-    # Python's IDNA codec is quadratic in the length of a host, which has at most 253 characters.
-    idna_steps = 0 if text.isascii() else len(text) * (200 + 8 * min(len(text), 253))
+    # Python's IDNA codec is quadratic in the length of a host, which has at most 253 characters. It checks each label.
+    idna_steps = 4 * text.count(".") if text.isascii() else len(text) * (200 + 8 * min(len(text), 253))
     try:
         match kind:
             case b"\0":

@@ -49,8 +49,8 @@ def a_rollback_ignores_the_numbers_of_other_logs(patch):
     """Its first index is only above those of the chosen log."""
     begin_state = rollback.begin_state
 
-    def begin(replay, *arguments):
+    def begin(replay, *arguments, **options):
         replay.highest_index = replay.source.index
-        return begin_state(replay, *arguments)
+        return begin_state(replay, *arguments, **options)
 
     patch.setattr(rollback, "begin_state", begin)

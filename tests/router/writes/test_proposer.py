@@ -329,7 +329,7 @@ def test_deeply_nested_batch_does_not_enter_the_log() -> None:
     harness = RouterHarness()
     harness.lead()
     sound = group(1, "SET b 1")
-    nested = b"\x91\x94" + sound.commands[2:] + b"\x91" * 1_000 + b"\xc0"  # one field more, and what a field it is
+    nested = b"\x91\x94" + sound.commands[2:] + b"\x91" * 500_000 + b"\xc0"  # one field more, and what a field it is
     harness.receive("n2", ForwardWrites(SessionBatch(0, THEIRS, 1, 0, 1, nested)))
     harness.receive("n2", ForwardWrites(group(2, "SET b 2")))
     harness.flush()
