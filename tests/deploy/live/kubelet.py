@@ -204,7 +204,8 @@ class Pod(threading.Thread):
             else:
                 found |= self._api("GET", f"{SPACE}/configmaps/{source['configMapRef']['name']}").get("data", {})
         for one in self._container.get("env", []):
-            found[one["name"]] = one["value"] if "value" in one else fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
+            source = one.get("valueFrom")  # the API server omits an empty `value`
+            found[one["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else one.get("value", "")
         return found
 
     def _secret(self, name):
