@@ -144,6 +144,16 @@ def a_restored_node_ignores_callers_of_another_founding(patch):
     patch.setattr(restore_guard.RestoreGuard, "veto", only_its_own)
 
 
+@plant_in_servers("existing-cluster", "empty-joiners-meet-a-founder", pattern="say that the cluster exists")
+def an_empty_joiner_votes_for_a_founder(patch):
+    """Its own settings say that the cluster exists, but the node through which it joined has lost its data."""
+
+    def only_peers_count(protocol):
+        protocol._replica.raft.cluster_exists = bool(protocol.holders)
+
+    patch.setattr(JoinProtocol, "_note_existence", only_peers_count)
+
+
 @plant_in_servers("old-copy-quorum", "copy-misses-a-voter", finds=rules.MARKS_COPY, pattern="without an answer")
 def a_copy_counts_once_a_majority_has_answered(patch):
     """It does not wait for the last voter, which may know a later term."""
