@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(600)]
 @pytest.mark.parametrize(
     ("procedure", "steps", "finding"),
     [
-        ("recover", ["takes the newest data"], "raftkv shell ACL LIST"),
+        ("recover", ["takes the newest data"], "raftkv backup wait"),
         ("add_and_remove", ["List the current nodes"], "client.toml lists"),
         ("put_back", ["Put back the original settings"], "raftkv.toml differs"),
         ("take_keys", ["raftkv import"], "acknowledged writes"),
