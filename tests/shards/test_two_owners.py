@@ -1,5 +1,6 @@
 """Restores and old disks that give a slot two owners. One of them must stop."""
 
+import re
 import shutil
 import signal
 
@@ -25,6 +26,13 @@ def restore_elsewhere(cluster, backup, name="copy"):
     run("backup", "restore", backup, "--name", name, "--data-dir", spec.data_dir, "--peer", spec.peer)
     cluster.start(name)
     cluster.wait("the copy to lead", lambda: (status := cluster.status(name)) and status.leader)
+
+
+def trust_copy(cluster, name):
+    code, spec = re.findall(r"--trust-copy (copy-\w+)", cluster.log(name))[-1], cluster.nodes.spec(name)
+    cluster.kill(name)
+    cluster.nodes.specs[cluster.nodes.specs.index(spec)] = replace(spec, extra=(*spec.extra, "--trust-copy", code))
+    cluster.start(name)
 
 
 def wait_for_refusal(cluster, name, key):
@@ -83,6 +91,9 @@ def test_disks_from_before_the_split_serve_no_old_value(make_sharded, tmp_path):
         shutil.rmtree(cluster.data_dir(name))
         shutil.move(tmp_path / name, cluster.data_dir(name))
         cluster.start(name)
+    cluster.wait_for_log("n1", "--trust-copy")
+    assert "CLUSTERDOWN" in str(reply(cluster, "n1", "GET", MOVES))
+    trust_copy(cluster, "n1")
     for name in "n1", "n4":
         wait_for_refusal(cluster, name, MOVES)
     resume(cluster, "n1", "n2")
