@@ -81,8 +81,8 @@ def point_at(server, way):
         (True, None, {"earlier"}, "earlier"),  # the program has turned to another store
         (True, "later", {"earlier"}, "earlier"),
         (True, None, {"earlier", "later"}, "later"),  # the earlier keys may only be able to read by now
-        (True, "earlier", {"earlier"}, "later"),  # the program has moved to another store
-        (True, None, set(), "later"),  # the destination was emptied
+        (True, "earlier", {"earlier"}, "earlier"),  # an outage must not send the data to the other store
+        (True, None, set(), "earlier"),  # nor must an emptied destination
         (True, "earlier", {"earlier", "later"}, "later"),  # as with renewed keys
         (False, None, set(), "later"),  # the program has configured its store after the start
         (False, "later", set(), "earlier"),
