@@ -6,6 +6,7 @@ After replacing that run, `python -m tests.documents.figures` writes its figures
 import re
 from functools import cache, partial
 from pathlib import Path
+from statistics import mean
 
 from raftkv_bench.results import read
 from raftkv_bench.tables import marks, number
@@ -60,8 +61,7 @@ def millions(value):
 def bullmq_slowdown():
     rate = partial(median, "queues", f"Job queues: {BULLMQ}")
     labels = [f"{BULLMQ}, leader, {backlog} jobs" for backlog in ("2,000", "20,000")]
-    factors = sorted(round(rate(label, "Redis") / rate(label)) for label in labels)
-    yield Quote("{} to {} times slower", *map(str, factors))
+    yield Quote("about {} times slower", str(round(mean(rate(label, "Redis") / rate(label) for label in labels))))
 
 
 def headlines():

@@ -7,10 +7,6 @@ from tests.compat.release import COMMITS
 from tests.documents.markdown import prose
 from tests.documents.pages import ROOT
 
-EXEMPT = {
-    "docs/performance.md",  # labels each figure with the release that was measured
-}
-
 
 def older_releases_in(text):
     """Return the numbers of raftkv's earlier releases that stand in a text."""
@@ -21,7 +17,7 @@ def older_releases_in(text):
 def test_only_the_upgrade_notes_name_an_older_release():
     pages = [page for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "internals"]
     found = {page.relative_to(ROOT).as_posix(): older_releases_in(prose(page)) for page in pages}
-    assert {name: numbers for name, numbers in found.items() if numbers and name not in EXEMPT} == {}
+    assert {name: numbers for name, numbers in found.items() if numbers} == {}
 
 
 def test_a_release_is_distinguished_from_addresses_and_other_numbers():
