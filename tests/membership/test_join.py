@@ -53,6 +53,20 @@ def test_a_removal_is_older_than_the_node_or_believed(configuration: int, believ
     assert context.reasons == (["not in my log"] if believed else [])
 
 
+def test_a_refusal_ends_when_no_peer_knows_a_leader():
+    """It would hide a lost majority in `/readyz`, and in the error of `Node.start`."""
+    begin = SnapshotMeta(0, 0, Configuration(OTHERS, ("n1", "n2", "n3")))
+    stored = Stored("n4", 4, HardState(), begin, (), (), EntryId(0, 0), committed=0, applied=0)
+    replica = SimpleNamespace(node="n4", raft=Raft(Config(), stored, random.Random(1)))
+    member = MemberInfo(incarnation=4, peer_address="host:4", joins=True)
+    protocol = JoinProtocol(replica, member, lambda node, value: True, Context())
+    protocol.on_response("n1", AnnounceResponse(Verdict.WAIT, "busy"))
+    protocol.on_response("n2", AnnounceResponse(Verdict.ASK_LEADER))
+    assert protocol.refusal == "busy"
+    protocol.on_response("n1", AnnounceResponse(Verdict.ASK_LEADER))
+    assert protocol.refusal == ""
+
+
 def test_a_removed_node_does_not_ask_to_join_while_it_stops() -> None:
     """It was removed before it had caught up. The leader would add it again, and keep a member that is gone."""
     begin = SnapshotMeta(0, 0, Configuration(OTHERS, ("n1", "n2", "n3")))
