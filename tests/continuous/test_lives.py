@@ -50,3 +50,9 @@ def test_a_rollback_may_bring_writes_back_while_a_start_restores():
     life = Life(11002391)
     life.run()
     assert life.has_overlapped
+
+
+def test_a_cluster_that_restored_a_state_without_a_founding_id_is_recovered():
+    life = Life(200000020)
+    life.run()
+    assert life.store.counts["recoveries"]

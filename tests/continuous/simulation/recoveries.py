@@ -6,6 +6,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from raftkv.admin.backups.pruning import Pruning
+from raftkv.continuous.header import log_name
 from raftkv.errors import BackupError
 from raftkv.kv.restore import begin_restored_state
 from raftkv.raft.membership import decode_configuration, encode_configuration
@@ -18,7 +19,7 @@ def recover_last_disk(life):
     last, checker = life.instances[-1], life.checker
     last.kill()
     life.scheduler.sleep(30)  # hung uploads end
-    [old_log] = [log for log in checker.logs() if last.disk.id in log]
+    old_log = log_name(last.uploader._upkeep.header.source)  # a state without a founding id has left another
     kept = writes_in(checker.restore(log=old_log))
 
     life.store.fault_rate = life.fault_rate
