@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.interpreter import python_executable
+from raftkv.net.loopback import HOST, Ports
 from tests.waiting import DEADLINE_SECONDS, run_program, wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="this Python is not on Linux")
@@ -65,11 +66,11 @@ began.wait()
 @pytest.mark.long
 def test_a_node_closes_after_the_exit_handlers_of_rocksdb(tmp_path):
     """uWSGI finalizes Python from an exit handler that is older than those."""
-    program = """
+    program = f"""
 import ctypes, raftkv
 c_library = ctypes.PyDLL(None)
 c_library.on_exit(ctypes.pythonapi.Py_FinalizeEx, None)
-print(raftkv.Node("data", client=None).start().client.incr("starts"), flush=True)
+print(raftkv.Node("data", client=None, peer="{HOST}:{Ports.free(1).peer[0]}").start().client.incr("starts"), flush=True)
 c_library.exit(0)
 """
     assert [(done.stdout, done.stderr) for done in (run(tmp_path, program) for _ in "12")] == [("1\n", ""), ("2\n", "")]
