@@ -4,7 +4,7 @@ from dataclasses import field
 from decimal import Decimal
 
 import pytest
-from msgspec import msgpack
+from msgspec import msgpack, structs
 
 import raftkv
 from raftkv.admin.rewind import purge
@@ -133,3 +133,11 @@ def test_a_syncobj_loses_the_entries_that_its_snapshot_covers_and_later_ones_are
     journal.save(covered, b"state")
     assert purge.purge_machines(node.client) == {}
     assert (journal.load(), journal.last(10)) == ((covered, b"state"), covered)
+
+
+def test_a_purge_at_version_8_succeeds_if_the_status_has_no_version_yet(make_node, monkeypatch):
+    compact = purge._compact_changes
+    monkeypatch.setattr(
+        purge, "_compact_changes", lambda group, status: compact(group, structs.replace(status, machine_version=None))
+    )
+    assert "not erased" not in run(make_node(max_machine_version=8).start(), *PURGE)

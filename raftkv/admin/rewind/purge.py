@@ -96,6 +96,8 @@ def _compact_changes(group: Admin, status: ClusterStatus) -> str:
             while after is not None:
                 *_, after = cast("Any", group.ask(_COMPACT, str(revision), str(change), after))
     except RaftkvError as error:
+        if status.machine_version is None and "needs machine version" in str(error):
+            return ""  # the node had no leader yet, so its status had no version
         return f"any past values of the registry and of watched dicts: {error}"
     return ""
 
