@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import signal
 import socket
@@ -9,15 +10,16 @@ import sys
 import threading
 import time
 from collections.abc import Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from types import FrameType
 
 import pytest
 
 from raftkv.client.command import AnyCommand, blocking, read
-from raftkv.client.pool import Pool
-from raftkv.client.protocol import ClientProtocol, Effect, Exchange, Open, Outcome, Pause
-from raftkv.client.replies import Answer
+from raftkv.client.pool import Connection, Pool
+from raftkv.client.protocol import Broken, ClientProtocol, Effect, Exchange, Open, Outcome, Pause
+from raftkv.client.replies import Answer, ReplyReader
 from raftkv.client.url import Address, parse_url
 from raftkv.errors import Busy
 from raftkv_cli.polling import wait_until
@@ -203,3 +205,30 @@ def test_a_handler_comes_before_the_call_that_it_interrupts() -> None:
         thread.join()
         signal.signal(signal.SIGALRM, before)
     assert order == ["handler", "call"]
+
+
+@pytest.mark.parametrize("request_bytes", [1, 1 << 24], ids=["receiving", "sending"])
+def test_a_socket_keeps_its_descriptor_until_the_thread_that_waits_on_it_has_woken_up(request_bytes):
+    """If another socket got the descriptor first, the thread would wait for that one until its timeout."""
+    waiting, may_wake = threading.Event(), threading.Event()
+
+    class LateToWake(socket.socket):
+        def settimeout(self, seconds):
+            super().settimeout(seconds)
+            waiting.set()
+            assert may_wake.wait(60)
+
+    own, node = socket.socketpair()
+    with node, LateToWake(fileno=own.detach()) as late, ThreadPoolExecutor(1) as thread:
+        descriptor, inode = late.fileno(), os.fstat(late.fileno()).st_ino
+        conn = Connection(pool_of(1).core.slot(), 0, ReplyReader, lambda *_: late)
+        conn.do(Open(Address("127.0.0.1", 1), 1))
+        outcome = thread.submit(conn.do, Exchange(bytes(request_bytes), 1, 60))
+        try:
+            assert waiting.wait(60)
+            conn.drop()
+            assert os.fstat(descriptor).st_ino == inode
+        finally:
+            may_wake.set()
+        assert isinstance(outcome.result(30), Broken)
+        assert late.fileno() == -1
