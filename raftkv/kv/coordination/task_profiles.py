@@ -129,6 +129,7 @@ def lease_ended(changes: Changes, attached: Sequence[bytes]) -> None:
             changes.put_row(row, None)
         for namespace in task_namespaces.existing(changes):
             task_lanes.clear(changes, namespace, lane_of(profile_id))
+        changes.pushed[task_lanes.lane_signal(lane_of(profile_id))] = None  # no task will wake its blocked workers
 
 
 def _covering(keys: Keyspace, queue: bytes, name: bytes) -> list[bytes]:

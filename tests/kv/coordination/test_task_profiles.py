@@ -114,6 +114,21 @@ def test_only_a_worker_that_can_run_a_task_is_woken():
     assert (node.answers(2), node.answers(3)[0][0][0]) == ([], b"b")
 
 
+def test_blocked_workers_are_answered_when_the_last_lease_of_their_profile_ends():
+    node = RouterHarness()
+    node.lead()
+    write(node, "SET k v")
+    for lease in (1, 2):
+        node.router.open(lease + 1, "")
+        write(node, "RAFTKV.LEASE.GRANT 5000")
+        [profile] = write(node, f"RAFTKV.TASK.SERVE {lease} 1 q f")
+        assert write(node, f"RAFTKV.TASK.BTAKE 0 {lease} 5 {profile.decode()}", connection=lease + 1) == []
+    write(node, "RAFTKV.LEASE.REVOKE 1", "RAFTKV.LEASE.REVOKE 2")
+    for connection in (2, 3):
+        write(node, "SET k v")  # commits the attempt of the woken worker
+        assert [str(reply).count("NOLEASE") for reply in node.answers(connection)] == [1]
+
+
 def test_a_completion_needs_the_version_of_its_writes():
     """Otherwise a follow-up task with a limit would enter a log that older nodes apply."""
     request = "RAFTKV.TASK.COMPLETE a 1 r 7 RAFTKV.TASK.ENQUEUE b q f x {} 1"
