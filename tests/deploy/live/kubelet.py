@@ -14,9 +14,11 @@ import re
 import shlex
 import signal
 import ssl
+import subprocess
 import threading
 import time
 from collections import deque
+from contextlib import suppress
 
 from tests.deploy.live.sandbox import HOST, until
 
@@ -66,7 +68,7 @@ class Kubelet:
                     self._pods[uid] = Pod(self, pod, next(self._numbers))
                     self._pods[uid].start()
                 if uid in self._pods and "deletionTimestamp" in pod["metadata"]:
-                    self._pods[uid].deleted.set()
+                    self._pods[uid].delete(pod["metadata"]["deletionGracePeriodSeconds"])
 
     def _provide_volumes(self):
         for claim in self.api("GET", f"{SPACE}/persistentvolumeclaims")["items"]:
@@ -110,7 +112,13 @@ class Pod(threading.Thread):
         self._kubelet, self._sandbox, self._api = kubelet, kubelet.sandbox, kubelet.api
         self._network, self._address = f"pod{number}", f"fd77::{number}" if kubelet.ipv6 else f"10.77.0.{number}"
         [self._container] = self._spec["containers"]
-        self._ready = None
+        self._ready = self._grace_seconds = None
+
+    def delete(self, grace_seconds):
+        """Begin to stop the pod. A later call does not shorten its grace period."""
+        if not self.deleted.is_set():
+            self._grace_seconds = grace_seconds
+            self.deleted.set()
 
     def run(self):
         self._sandbox.connect(self._network, self._address)
@@ -121,12 +129,14 @@ class Pod(threading.Thread):
             self._watch(process)
             if self.deleted.is_set():
                 break
+        is_hurried = self._grace_seconds < self._spec["terminationGracePeriodSeconds"]
         if hook := self._container.get("lifecycle", {}).get("preStop"):
             command = shlex.join(["podman", "exec", self.name, *hook["exec"]["command"]])
-            if self._sandbox.serve(self.name, command).wait():
-                self._kubelet.failures.append(f"the preStop hook of {self.name} failed")
-        self._sandbox.output(f"podman stop --time {self._spec['terminationGracePeriodSeconds']} {self.name}")
-        if process.wait() and "command" not in self._container:
+            with suppress(subprocess.TimeoutExpired):
+                if self._sandbox.serve(self.name, command).wait(self._grace_seconds):
+                    self._kubelet.failures.append(f"the preStop hook of {self.name} failed")
+        self._sandbox.output(f"podman stop --time {self._grace_seconds} {self.name}")
+        if process.wait() and "command" not in self._container and not is_hurried:
             self._kubelet.failures.append(f"{self.name} stopped with {process.returncode}")
         self._sandbox.output(f"ip link delete {self._network}; ip netns delete {self._network}")
         self._api("DELETE", f"{SPACE}/pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self._uid}})
