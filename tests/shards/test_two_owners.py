@@ -92,6 +92,7 @@ def test_disks_from_before_the_split_serve_no_old_value(make_sharded, tmp_path):
         shutil.move(tmp_path / name, cluster.data_dir(name))
         cluster.start(name)
     cluster.wait_for_log("n1", "--trust-copy")
+    cluster.wait("n1 to listen", lambda: cluster.status("n1"))
     assert "CLUSTERDOWN" in str(reply(cluster, "n1", "GET", MOVES))
     trust_copy(cluster, "n1")
     for name in "n1", "n4":
