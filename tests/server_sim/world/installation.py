@@ -63,6 +63,7 @@ def install():
     settings.get_type_hints = functools.cache(typing.get_type_hints)  # a fiftieth of a run otherwise
     OsDisk.fingerprint = lambda disk, path: Fingerprint(*disks.change_time_and_inode(disk.root / path))
     _record_answers()
+    _compact_before_checkpoints()
 
 
 def _record_answers():
@@ -77,6 +78,20 @@ def _record_answers():
         step(raft, message)
 
     Raft.step = recording
+
+
+def _compact_before_checkpoints():
+    """RocksDB compacts in real threads, so the files of a snapshot would depend on how far those have got."""
+    from raftkv.storage.state.rocksdb import RocksStore
+
+    checkpoint = RocksStore.checkpoint
+
+    def after_compaction(store, directory):
+        store.flush()
+        disks.wait_for_compaction(store._database)
+        return checkpoint(store, directory)
+
+    RocksStore.checkpoint = after_compaction
 
 
 def _replace(old, new):
