@@ -8,6 +8,7 @@ fails.
 """
 
 from collections import Counter, deque
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import pytest
@@ -157,6 +158,7 @@ class FolderScheduler:
             return
         batch = [shard.unsent.popleft() for _ in range(min(BATCH, len(shard.unsent)))]
         shard.sent += batch
-        node.send_runtest_some(batch)
+        with suppress(OSError):  # the worker has crashed, and `remove_node` will take the batch back
+            node.send_runtest_some(batch)
         if not shard.unsent:
             node.shutdown()  # a worker runs its last test only once it knows that none follows

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -70,6 +71,20 @@ def test_arguments_select_tests_as_usual(tmp_path, argument, result):
 )
 def test_a_failure_fails_the_run_and_the_other_tests_still_run(tmp_path, body, total):
     assert run(tmp_path, body=body) == (pytest.ExitCode.TESTS_FAILED, total)
+
+
+def test_tests_that_are_sent_to_a_crashed_worker_go_to_its_replacement():
+    config = Mock(rootpath=Path(__file__).parent.parent, **{"getini.return_value": []})
+    scheduler = by_folder.FolderScheduler(config, 1)
+    crashed = Mock(workerinput={}, shutting_down=False, **{"send_runtest_some.side_effect": OSError("cannot send")})
+    replacement = Mock(workerinput={}, shutting_down=False)
+    for node in crashed, replacement:
+        scheduler.pytest_configure_node(node)
+        scheduler.add_node_collection(node, ["a", "b", "c"])
+        scheduler._send_tests(node)
+        scheduler.pytest_testnodedown(node, "crashed")
+        scheduler.remove_node(node)
+    replacement.send_runtest_some.assert_called_once_with([1, 2])
 
 
 @pytest.mark.long
