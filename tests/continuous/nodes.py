@@ -1,7 +1,9 @@
 """Embedded nodes with a continuous backup."""
 
 import json
+from pathlib import Path
 
+from raftkv.backup.manifest import MANIFEST_FILE
 from tests.backup.restored_nodes import run
 from tests.objects.conftest import node_at
 from tests.waiting import wait_until
@@ -18,6 +20,11 @@ def report(node):
 def wait_for_backup(node):
     """Return the entry that the node reports as backed up, once it has no lag."""
     return wait_until("the backup to catch up", lambda: not (found := report(node)).lag_ms and found.index)
+
+
+def wait_for_full_backup(destination):
+    """Wait until the directory has a complete full backup. A node makes its first one in the background."""
+    wait_until("a full backup", lambda: any(Path(destination).glob(f"*/{MANIFEST_FILE}")))
 
 
 def verified(destination, *options):

@@ -17,6 +17,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import create_identity, load_identity
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
 from raftkv_cli.commands.recovery.command import recover
+from tests.continuous.nodes import wait_for_full_backup
 from tests.objects.conftest import node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")
@@ -37,6 +38,8 @@ def lagging_copy(root, **settings):
     with node_at(root / "node", **settings) as node:
         node.client.set("order", "open")
         token_of(node)
+        if settings:  # or the next run makes it, and that alone shows that the backup is ahead
+            wait_for_full_backup(settings["backup_to"])
     shutil.copytree(root / "node", root / "copy")
     with node_at(root / "node", **settings) as node:
         node.client.set("order", "paid")

@@ -8,7 +8,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from raftkv_cli.main import main
-from tests.continuous.nodes import logging_node, wait_for_backup
+from tests.continuous.nodes import logging_node, wait_for_backup, wait_for_full_backup
 
 
 def invoke(*arguments, exit_code=0, answer=None):
@@ -32,6 +32,7 @@ def fork(backups, directory):
     with logging_node(directory, backups, restore_if_empty=True) as production:
         production.client.set("side", "both")
         wait_for_backup(production)
+        wait_for_full_backup(backups)  # it replaces the first pieces, which the drill might be reading
         with program(backups) as drill:
             drill.client.set("side", "drill")
         production.client.set("side", "production")
