@@ -130,9 +130,10 @@ class Stopping:
         if connection in self._closing:
             return False
         names = {spec.name for request in requests if (spec := find_spec(request[0])) is not None}
-        if connection.may_be_native or not NATIVE.isdisjoint(names):
+        is_local = _REPLICATED.isdisjoint(names)  # a client that is still connecting may yet name its library
+        if (connection.may_be_native and not is_local) or not NATIVE.isdisjoint(names):
             self._refused.add(connection)
-        if connection in self._refused or _REPLICATED.isdisjoint(names):
+        if connection in self._refused or is_local:
             return True
         asks_for_job = requests[0][0].lower() in _BLOCKING
         if self._may_be_in_pipeline(connection) or (self.awaits_workers and not asks_for_job):
