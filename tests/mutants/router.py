@@ -61,7 +61,7 @@ def never_send_again(patch: pytest.MonkeyPatch) -> None:
 def call_what_left_definite(patch: pytest.MonkeyPatch) -> None:
     """A write that left this node fails with CLUSTERDOWN when its time is over."""
 
-    def faulty(self: PendingBatch, now_ms: int, earlier_poppers: object, scripts: object) -> None:
+    def faulty(self: PendingBatch, now_ms: int, earlier_poppers: object) -> None:
         for run in self.runs:
             if run.deadline_ms <= now_ms:
                 run.answer([Failure("CLUSTERDOWN", "it did not happen")] * run.count, 0)
@@ -75,7 +75,7 @@ def send_what_was_called_definite(patch: pytest.MonkeyPatch) -> None:
 
     def faulty(self: WriteSession, now_ms: int, unsent: Failure, *, leading: bool) -> None:
         for sealed in self._window:
-            sealed.expire(now_ms, (), self._scripts)
+            sealed.expire(now_ms, ())
         for run in self._runs:
             if run.deadline_ms <= now_ms:
                 run.answer([unsent] * run.count, 0)

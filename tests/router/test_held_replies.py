@@ -4,6 +4,9 @@ import pytest
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Simple
 from raftkv.router.backup.held_replies import HELD_BYTES_PER_CLIENT
+from raftkv.router.replicated.abandoned_scripts import RESENT
+from raftkv.sim.env.interpreter import TAKE, ScriptedInterpreter
+from tests.lua.scripting_leader import ADD_ONE
 from tests.router.fake_backup import FakeBackup
 from tests.router.harness import RouterHarness
 
@@ -223,3 +226,27 @@ def test_a_registry_stream_pushes_no_unconfirmed_event():
     node.run("RAFTKV.REGISTRY.PUT a v", connection=2)
     assert node.answers() == []
     assert node.finish() == [[2, [[b"a", b"v", 2, 2, 1, 0]]]]
+
+
+@pytest.mark.parametrize("how", ["closed", "ended"])
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_script_that_is_resent_while_the_backup_is_away_counts_once(is_applied, how):
+    node = HoldingNode()
+    node.router.run_scripts_in(ScriptedInterpreter(), lambda work, done: done(work()))
+    (node.run if is_applied else node.do)(ADD_ONE)
+    getattr(node.router, how)(1)
+    node.run(ADD_ONE, connection=2)
+    node.time_out()
+    assert node.answers(2) == [RESENT]
+    node.finish()
+    node.run(ADD_ONE, connection=3)
+    node.finish()
+    assert node.answers(3) == [3]
+
+
+def test_a_script_waits_for_the_backup_whatever_it_returns():
+    node = HoldingNode()
+    node.router.run_scripts_in(ScriptedInterpreter(), lambda work, done: done(work()))
+    node.run([b"EVAL", TAKE, b"1", b"empty"])
+    assert node.time_out() == []
+    assert node.finish() == [None]

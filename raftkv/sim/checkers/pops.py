@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from raftkv.kv.replies import Failure
 from raftkv.kv.sessions import FORGOTTEN
+from raftkv.router.replicated.abandoned_scripts import RESENT
 from raftkv.router.replicated.session import LOST
 from raftkv.sim.trace import Violation
 
@@ -27,6 +28,8 @@ class PopChecker:
         Raises:
             Violation: its node could still have learned the outcome.
         """
+        if failure == RESENT:  # it was not run
+            return
         if failure not in (LOST, FORGOTTEN):
             raise Violation("pops are delivered", f"a pop from {key!r} is answered {failure}")
         self._excused[key] += 1
