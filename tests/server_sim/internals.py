@@ -38,6 +38,12 @@ class OpenNode:
         return self._node.replica.machine.settings.numbers
 
     @property
+    def group(self):
+        """Empty unless the cluster is sharded."""
+        shards = self._node.replica.machine.shards
+        return shards.group if shards else ""
+
+    @property
     def is_running(self):
         """Whether it has finished starting, and has not begun to stop."""
         return self._server._readiness is not None and not self._server._stop.is_set()

@@ -22,6 +22,7 @@ _PRELOADED = (
     "raftkv_cli.commands.backup",
     "raftkv_cli.commands.backup_log",
     "raftkv_cli.commands.bootstrap",
+    "raftkv_cli.commands.diagnosis",
     "raftkv_cli.commands.leader",
     "raftkv_cli.commands.member",
     "raftkv_cli.commands.recovery.command",

@@ -79,7 +79,7 @@ class Endpoint:
         packets, self._unsent = self._unsent, []
         if other.is_gone or other.process.machine is not target or (other.is_closed and any(packets)):
             if is_answered:  # after the packets that are already on their way back
-                SCHEDULER.later(max(other._arrival_s - SCHEDULER.now_s, 0) + 1e-6, self._fail, errno.ECONNRESET)
+                SCHEDULER.later(max(other._arrival_s - SCHEDULER.now_s, 0) + 1e-6, self.fail, errno.ECONNRESET)
         else:
             other._received_s = SCHEDULER.now_s
             other.received.extend(packet for packet in packets if packet is not _PROBE)
@@ -90,7 +90,7 @@ class Endpoint:
         give_up_s = self._options.get(socket.TCP_USER_TIMEOUT, DEFAULT_GIVE_UP_S * 1000) / 1000
         left_s = self._stalled_since_s + give_up_s - SCHEDULER.now_s
         if self.is_gone or left_s < 1e-6:
-            self._fail(errno.ETIMEDOUT)
+            self.fail(errno.ETIMEDOUT)
         elif self._transmit():
             self._stalled_since_s = None
         else:
@@ -103,7 +103,8 @@ class Endpoint:
                 self.send(_PROBE)
             SCHEDULER.later(left_s if left_s > 0 else idle_s, self._keep_alive)
 
-    def _fail(self, number):
+    def fail(self, number):
+        """End the connection with the error `number`. What it has sent still arrives."""
         if not self.is_gone:
             self.error, self.is_gone = error_of(number), True
             self._notify()
