@@ -10,7 +10,7 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, cast
 
-from msgspec.structs import replace
+from msgspec import structs
 
 from raftkv.client.aio import AsyncClient
 from raftkv.client.base_pool import BasePool
@@ -77,7 +77,7 @@ def settings_of(client: Client[Any]) -> Settings:
 def at_owner(client: Client[Any] | AsyncClient[Any], key: bytes) -> tuple[Any, Settings]:
     """Return a view of `client` that is pinned to the group of `key`, and settings with that group's addresses."""
     core = client._pool_for([key]).core
-    return client._pinned(core.group), replace(core.settings, addresses=core.topology.members)
+    return client._pinned(core.group), structs.replace(core.settings, addresses=core.topology.members)
 
 
 def advance_session(client: Client[Any], index: int) -> None:

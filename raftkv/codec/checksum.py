@@ -6,6 +6,8 @@ compiled code: a pure-Python one would block the event loop for long enough to c
 
 from __future__ import annotations
 
-from fastcrc.crc32 import iscsi as crc32c
+from typing import Final
 
-__all__ = ["crc32c"]
+from fastcrc import crc32
+
+crc32c: Final = crc32.iscsi

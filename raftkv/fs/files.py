@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, ClassVar, Final
 
-from fsspec.spec import AbstractBufferedFile
+from fsspec import spec
 
 from raftkv.fs import operations, unclosed
 from raftkv.fs.batches import Batch
@@ -28,7 +28,7 @@ _MARKED_ENCODINGS: Final = {"utf-8-sig": "utf-8", "utf-16": "utf-16-le", "utf-32
 """The encodings that begin a file with a byte order mark, and those of the text after it."""
 
 
-class Reader(AbstractBufferedFile):  # type: ignore[misc]
+class Reader(spec.AbstractBufferedFile):  # type: ignore[misc]
     """A file that is open for reading. It holds a lease on its version, and so does a pickled copy."""
 
     DEFAULT_BLOCK_SIZE = 4 << 20
@@ -106,7 +106,7 @@ class _Target:
 _targets = weakref.WeakValueDictionary[tuple[object, str], _Target]()
 
 
-class Writer(AbstractBufferedFile):  # type: ignore[misc]
+class Writer(spec.AbstractBufferedFile):  # type: ignore[misc]
     """A file that is open for writing. Closing it commits it, or adds it to the transaction `within`.
 
     It is discarded instead if a write has failed, or if its ``with`` block ends with an exception. `unclosed` closes it

@@ -11,7 +11,7 @@ import time
 from contextlib import nullcontext
 from typing import Literal
 
-from msgspec.structs import replace
+from msgspec import structs
 
 from raftkv.fs.content import Upload, joined_checksum
 from raftkv.fs.copies import check_distinct
@@ -160,7 +160,7 @@ def move(draft: Draft, source: str, target: str) -> None:
     now_ns = time.time_ns()
     for location, moved in reversed(draft.tree(source).items()):
         if not moved.is_directory:
-            draft.set(target + location[len(source) :], replace(moved, placed_ns=now_ns))
+            draft.set(target + location[len(source) :], structs.replace(moved, placed_ns=now_ns))
         draft.set(location, None)
         draft.moved_away[location] = moved
 

@@ -42,11 +42,27 @@ Django::
 
 from __future__ import annotations
 
-from raftkv.tasks.app import AsyncTasks, Tasks
-from raftkv.tasks.control import Fail, Retry, SoftTimeout
-from raftkv.tasks.handle import AsyncTaskHandle, TaskHandle, TaskInfo
-from raftkv.tasks.job import Job
-from raftkv.tasks.task import AsyncTask, Task
+from typing import TYPE_CHECKING
+
+from raftkv._lazy import lazy_exports
+
+if TYPE_CHECKING:
+    from raftkv.tasks.app import AsyncTasks, Tasks
+    from raftkv.tasks.control import Fail, Retry, SoftTimeout
+    from raftkv.tasks.handle import AsyncTaskHandle, TaskHandle, TaskInfo
+    from raftkv.tasks.job import Job
+    from raftkv.tasks.task import AsyncTask, Task
+else:
+    __getattr__, __dir__ = lazy_exports(
+        __name__,
+        {
+            "app": "AsyncTasks Tasks",
+            "control": "Fail Retry SoftTimeout",
+            "handle": "AsyncTaskHandle TaskHandle TaskInfo",
+            "job": "Job",
+            "task": "AsyncTask Task",
+        },
+    )
 
 __all__ = [
     "AsyncTask",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib import import_module
 
 from raftkv.tasks.job import Job
 
@@ -23,14 +24,19 @@ def renewed_connections(job: Job) -> Iterator[None]:
 
 
 def _renew() -> None:
-    database = sys.modules.get("django.db")
-    if database is None or not sys.modules["django.conf"].settings.configured:
+    if "django.db" not in sys.modules:
+        return
+    from asgiref.sync import SyncToAsync
+    from django.conf import settings
+
+    db = import_module("django.db")  # this waits if another thread is still importing it
+    if not settings.configured:
         return
 
     def renew() -> None:
-        database.reset_queries()
-        database.close_old_connections()
+        db.reset_queries()
+        db.close_old_connections()
 
     renew()
     # Connections belong to threads, and the queries of `async def` tasks run in this one.
-    sys.modules["asgiref.sync"].SyncToAsync.single_thread_executor.submit(renew).result()
+    SyncToAsync.single_thread_executor.submit(renew).result()

@@ -17,6 +17,13 @@
 
 from __future__ import annotations
 
-from raftkv.client.commands.combined import Commands
+from typing import TYPE_CHECKING
+
+from raftkv._lazy import lazy_exports
+
+if TYPE_CHECKING:
+    from raftkv.client.commands.combined import Commands
+else:
+    __getattr__, __dir__ = lazy_exports(__name__, {"combined": "Commands"})
 
 __all__ = ["Commands"]
