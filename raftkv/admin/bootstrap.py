@@ -12,9 +12,9 @@ from typing import Final
 
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.reporter import SILENT, Reporter
-from raftkv.codec.handshake import Hello
+from raftkv.codec.handshake import BOOTSTRAP, OBSERVER, Hello
 from raftkv.errors import InvalidRequest, Unavailable, Uncertain
-from raftkv.server.startup.join import BOOTSTRAP, INQUIRY_SECONDS, OBSERVER, members_of
+from raftkv.server.startup.join import INQUIRY_SECONDS, members_of
 from raftkv.storage.identity import cluster_id
 
 _POLL_SECONDS: Final = 0.2

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from raftkv.codec.frames import FrameDecoder, FrameSender, Stream
-from raftkv.codec.handshake import KIND_OPERATOR, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
+from raftkv.codec.handshake import KIND_OPERATOR, NONCE_BYTES, OBSERVER, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.operator_requests import (
     MAX_OPERATOR_BYTES,
     Failed,
@@ -22,7 +22,7 @@ from raftkv.codec.operator_requests import (
 from raftkv.errors import BackupError, InvalidRequest, ProtocolError, RaftkvError, Unavailable, Uncertain
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.server.settings import Address
-from raftkv.server.startup.join import INQUIRY_SECONDS, OBSERVER, HandshakeRefused, Inquiry, open_inquiry
+from raftkv.server.startup.join import INQUIRY_SECONDS, HandshakeRefused, Inquiry, open_inquiry
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_stream import TlsError
 

@@ -31,7 +31,6 @@ Ports:
 - `peer_transport`: the connections to other nodes.
 - `peer_host`: what those connections ask of their node.
 - `running_host`: the answers of a running node.
-- `joiners`: which strangers a node without a cluster secret refuses.
 - `peer_link`: the connections to one of them, and when to dial it.
 - `peer_connection`: one connection, with its handshake.
 - `group_links`: the connections to the other groups of a sharded cluster.

@@ -54,8 +54,8 @@ class PeerHost(Protocol):
     def on_foreign(self) -> Callable[[Hello], str] | None:
         """Handles a node of another cluster that has proved the secret. With None, it is refused before its proof."""
 
-    def veto(self, caller: Hello, has_proof: bool) -> str | None:
-        """Return a reason to refuse a dialer that has proved the secret, or None. Without `has_proof`, that was empty."""
+    def veto(self, caller: Hello) -> str | None:
+        """Return a reason to refuse a dialer that has proved the secret, or None."""
 
     def on_superseded(self, reason: str) -> None:
         """Handle a peer that shows that the cluster was recreated, in a newer epoch, without this node."""
@@ -112,7 +112,7 @@ class StartingHost:
     def on_foreign(self) -> Callable[[Hello], str] | None:
         return None
 
-    def veto(self, caller: Hello, has_proof: bool) -> str | None:
+    def veto(self, caller: Hello) -> str | None:
         return None
 
     def on_superseded(self, reason: str) -> None: ...

@@ -12,7 +12,6 @@ from raftkv.codec.peer_messages import PeerMessage
 from raftkv.node.assembly import NodeAssembly
 from raftkv.raft.types import NodeId
 from raftkv.replica.origin import stated_origin
-from raftkv.server.joiners import join_refusal
 from raftkv.server.peer_connection import MAX_GROUP_LINKS
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
@@ -85,11 +84,15 @@ class RunningHost:
     def on_foreign(self) -> Callable[[Hello], str]:
         return self._topology.dialed_by_other_cluster
 
-    def veto(self, caller: Hello, has_proof: bool) -> str | None:
-        raft = self._node.replica.raft
-        members, has_data = raft.configuration.members, raft.last_index > 0
-        refusal = join_refusal(self._settings, members, caller, has_proof=has_proof, has_data=has_data)
-        return refusal or self._topology.restore.veto(caller)
+    def veto(self, caller: Hello) -> str | None:
+        """Any account of the machine can reach a loopback peer port. That must not be a way around a private socket."""
+        name, members = self._settings.name, self._node.replica.raft.configuration.members
+        if self._settings.solitary and not caller.only_asks and all(member.id == name for member in members):
+            return (
+                f"{name} runs alone and accepts no other node; give that Node an address, as in "
+                f'peer="{self._settings.peer}", and initial_cluster_state="existing"'
+            )
+        return self._topology.restore.veto(caller)
 
     def on_superseded(self, reason: str) -> None:
         self._topology.superseded(reason)

@@ -108,9 +108,9 @@ def an_inquiry_releases_a_waiting_node(patch):
     """The question whether a node is empty already lets it found the cluster."""
     veto = existing_cluster._WaitingHost.veto
 
-    def releasing(host, caller, has_proof):
+    def releasing(host, caller):
         host.is_released |= caller.node == existing_cluster.OBSERVER
-        return veto(host, caller, has_proof)
+        return veto(host, caller)
 
     patch.setattr(existing_cluster._WaitingHost, "veto", releasing)
 

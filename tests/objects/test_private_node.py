@@ -217,12 +217,22 @@ def test_a_node_with_a_password_and_no_secret_lets_only_those_join_that_know_it(
 
 
 @pytest.mark.long
-def test_a_member_needs_no_password_to_reach_one_that_has_it(site):
+def test_a_node_without_the_password_gets_no_data_in_the_place_of_a_member(site):
     members = {name: site.peers[name] for name in ("n1", "n2")}
     first = site.node(secret=None, cluster=members, password="a password").start(serving=False)
-    second = site.node("n2", secret=None, cluster=members).start()
+    second = site.node("n2", secret=None, cluster=members, password="a password").start()
+    first.client.set("key", "value")
     second.close()
-    second.start().client.set("key", "value")
+    with pytest.raises(raftkv.Unavailable, match="same password"):
+        site.node("n2", secret=None, cluster=members, timeout=1).start()
+    assert second.start().client.get("key") == b"value"
+
+
+@pytest.mark.long
+def test_nodes_with_a_second_secret_may_differ_in_their_passwords(site):
+    settings = {"secret": None, "second_secret": b"s" * 16, "cluster": {n: site.peers[n] for n in ("n1", "n2")}}
+    first = site.node(password="a password", **settings).start(serving=False)
+    site.node("n2", **settings).start().client.set("key", "value")
     assert first.client.get("key") == b"value"
 
 

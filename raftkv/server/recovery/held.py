@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.codec.handshake import Hello
+from raftkv.codec.handshake import OBSERVER, Hello
 from raftkv.codec.operator_requests import Begin, Description
 from raftkv.codec.origin import Origin
 from raftkv.codec.recovery import Holding, Reach, Recovery
@@ -34,7 +34,7 @@ from raftkv.server.recovery.replacement import STAGING, begin_replacement, commi
 from raftkv.server.recovery.survivor import open_survivor
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.existing_cluster import listening_before_start
-from raftkv.server.startup.join import OBSERVER, observe
+from raftkv.server.startup.join import observe
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.start_record import load_history
@@ -198,7 +198,7 @@ class HeldPhase(StartingHost):
     def on_foreign(self) -> Callable[[Hello], str]:
         return lambda caller: self._refusal
 
-    def veto(self, caller: Hello, has_proof: bool) -> str | None:
+    def veto(self, caller: Hello) -> str | None:
         return None if caller.node == OBSERVER else self._refusal
 
     @property

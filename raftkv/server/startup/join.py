@@ -18,7 +18,7 @@ from typing import Final, cast
 from msgspec.structs import replace
 
 from raftkv.codec.frames import FrameDecoder
-from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
+from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, NONCE_BYTES, OBSERVER, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.meeting import Side, refusal_of
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
@@ -36,10 +36,6 @@ INQUIRY_SECONDS: Final = 3.0
 CONNECT_SECONDS: Final = 2.0
 """The part of `INQUIRY_SECONDS` that connecting may take."""
 PAUSE_SECONDS: Final = 0.5
-OBSERVER: Final = "(observer)"
-"""The name in an inquiry that will not be followed by a join. No member can have it."""
-BOOTSTRAP: Final = "(bootstrap)"
-"""The name in an inquiry that lets a waiting node found its cluster; see `existing_cluster`."""
 
 
 class HandshakeRefused(ProtocolError):
