@@ -70,6 +70,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
     "raftkv/storage/state/checkpoints.py": "it copies the files that RocksDB opens by itself",
+    "raftkv/storage/scratch_copy.py": "it links to the files of a real directory, for a reader",
     "raftkv/storage/usage.py": "it measures the real data directory for a metric",
     "raftkv/forks.py": "it maps memory that has no file",
     "raftkv/net/unix.py": "it opens the folder of a Unix socket, which holds no data",

@@ -1,5 +1,7 @@
 """`raftkv recover --data-dir`: what the new epoch holds, and when the backup forbids it."""
 
+import json
+import os
 import shutil
 from contextlib import closing
 
@@ -7,10 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.errors import InvalidRequest
+from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings
 from raftkv.events import event_logger
 from raftkv.kv.shards.steps import RECOVERED
 from raftkv.raft.types import Entry, EntryKind, HardState
+from raftkv.server.recovery import replacement
 from raftkv.server.recovery.survivor import open_survivor
 from raftkv.sim.sweeps.fork import PARENT, parent_log
 from raftkv.storage.disk import OsDisk
@@ -97,11 +100,65 @@ def test_a_backup_that_cannot_be_read_may_be_ahead(tmp_path):
     assert run_recover(tmp_path / "node", "--backup-to", tmp_path / "mounted elsewhere").exit_code == 0
 
 
-def test_a_group_that_is_sharded_only_in_the_unapplied_log_is_suspended(tmp_path):
-    disk = OsDisk(tmp_path)
+def with_unapplied_log(root):
+    disk = OsDisk(root)
     with closing(Wal.open(disk, WalSettings(segment_bytes=1 << 16))) as wal:
         create_identity(disk, PARENT)
         wal.write([LogWrite(0, HardState(1), None, parent_log(), 0)])
+    return disk
+
+
+def files_in(root):
+    return {path: (path.stat().st_ctime_ns, path.is_file() and path.read_bytes()) for path in (root, *root.rglob("*"))}
+
+
+def shown_unchanged(root):
+    """Return what --show prints. Even the attempt to open a file for writing fails, as on a read-only mount."""
+    before, open_file = files_in(root), os.open
+
+    def open_for_reading(path, flags, *arguments, **options):
+        assert not (flags & (os.O_WRONLY | os.O_RDWR) and os.path.realpath(path).startswith(str(root.resolve())))
+        return open_file(path, flags, *arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "open", open_for_reading)
+        shown = json.loads(run_recover(root, "--show", "--json").stdout)
+    assert files_in(root) == before
+    return shown
+
+
+def test_showing_repairs_nothing(tmp_path):
+    disk = with_unapplied_log(tmp_path)
+    disk.unlink("identity.2")
+    disk.unlink("LOCK")
+    assert shown_unchanged(tmp_path)["last"] == [parent_log()[-1].index, 1]
+
+
+def test_showing_changes_no_state_and_completes_no_exchange(tmp_path, monkeypatch):
+    with_unapplied_log(tmp_path)
+    run_recover(tmp_path, name=PARENT.cluster_name)
+    assert shown_unchanged(tmp_path)["epoch"] == 1
+    with monkeypatch.context() as crash:
+        crash.setattr(replacement, "_move_up", lambda disk: "")
+        run_recover(tmp_path, name=PARENT.cluster_name)
+    assert shown_unchanged(tmp_path)["epoch"] == 2
+
+
+def test_a_wrong_confirmation_changes_no_file(tmp_path):
+    with_unapplied_log(tmp_path)
+    before = files_in(tmp_path)
+    with pytest.raises(InvalidSettings):
+        run_recover(tmp_path, name="another")
+    assert files_in(tmp_path) == before
+
+
+def test_the_directory_of_a_running_node_is_not_shown(tmp_path):
+    with closing(Wal.open(with_unapplied_log(tmp_path), WalSettings())), pytest.raises(DirectoryInUse):
+        run_recover(tmp_path, "--show")
+
+
+def test_a_group_that_is_sharded_only_in_the_unapplied_log_is_suspended(tmp_path):
+    disk = with_unapplied_log(tmp_path)
     run_recover(tmp_path, name=PARENT.cluster_name)
     with open_survivor(disk, load_identity(disk), event_logger()) as data:
         assert data.configuration.voters == (PARENT.node,)

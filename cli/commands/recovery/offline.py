@@ -19,7 +19,7 @@ from raftkv.backup.redaction import redacted
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.storage.backup_note import noted_location
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.identity import identity_exists, load_identity
+from raftkv.storage.identity import load_identity
 from raftkv.storage.state.binding import require_rocksdb
 from raftkv.storage.wal.wal import LOCK_PATH
 from raftkv_cli.backups.location import open_location
@@ -60,29 +60,32 @@ def recover_directory(
     # Imported here so that the other commands start without loading RocksDB.
     from raftkv.server.recovery.epoch import build_offline
     from raftkv.server.recovery.replacement import commit_replacement, finish_replacement
-    from raftkv.server.recovery.survivor import open_survivor
+    from raftkv.server.recovery.survivor import open_survivor, read_survivor
 
     require_rocksdb()
-    check_user(data_dir)
+    only_shows = show or (as_json and cluster_name is None)
+    if not only_shows:
+        check_user(data_dir)
     events = structlog.wrap_logger(structlog.PrintLogger(sys.stderr))  # standard output is reserved for the result
+    with read_survivor(data_dir, events) as data:
+        found = data.summary()
+    if not as_json:
+        click.echo(_described(found))
+    elif only_shows:
+        print_json(found)
+    if only_shows:
+        return
+    _confirm(found, cluster_name)
     disk = OsDisk(data_dir)
-    not_a_node = InvalidRequest(f"{data_dir} is not the data directory of a node")
-    if not (identity_exists(disk) or disk.exists(LOCK_PATH)):
-        raise not_a_node
+    changed = InvalidRequest(f"{data_dir} has changed since it was shown; stop its node, and repeat the command")
     with ExitStack() as stack:
         stack.callback(disk.lock(LOCK_PATH).release)
         finish_replacement(disk)
         if (identity := load_identity(disk)) is None:
-            raise not_a_node
+            raise changed
         with open_survivor(disk, identity, events) as data:
-            found = data.summary()
-            if not as_json:
-                click.echo(_described(found))
-            if show or (as_json and cluster_name is None):
-                if as_json:
-                    print_json(found)
-                return
-            _confirm(found, cluster_name)
+            if data.summary() != found:
+                raise changed
             check = partial(_check_backup, data, (backup_to or noted_location(disk)) if checks_backup else "")
             with progress_bar("recovering") as progress:
                 build_offline(disk, data, time.time_ns() // 1_000_000, progress, check)

@@ -25,6 +25,11 @@ _EMPTY: Final = "empty"
 _MARKS: Final = (DESCENT_PATH, REFUSED_PATH, JOINING_PATH, FOUND_ONCE_PATH)
 
 
+def is_replaced(name: str) -> bool:
+    """Return whether an entry of the data directory is data that an exchange replaces, or a committed exchange."""
+    return (is_node_data(name) and name != ASIDE_PATH) or name in (*_MARKS, _COMMITTED, _MOVING_UP)
+
+
 def begin_replacement(disk: Disk) -> None:
     """Create an empty `STAGING`. Like the other functions, this raises `StorageError`."""
     disk.remove_tree(STAGING)
@@ -52,7 +57,7 @@ def _move_old_files(disk: Disk) -> None:
     disk.sync_directory("")  # the last process may have died before its commit was durable
     target = f"{_COMMITTED}/{_KEPT if disk.exists(f'{_COMMITTED}/{_KEPT}') else _EMPTY}"
     for name in disk.list(""):
-        if (is_node_data(name) and name != ASIDE_PATH) or name in _MARKS:
+        if is_replaced(name) and name != _COMMITTED:
             disk.rename(name, f"{target}/{name}")
     remove_record(disk)
     disk.sync_directory(target)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
@@ -19,17 +20,21 @@ from raftkv.backup.manifest import describe_state
 from raftkv.codec.recovery import Holding, Reach
 from raftkv.errors import Corrupt, InvalidRequest, LogCorrupt
 from raftkv.events import EventLogger
+from raftkv.history.archive import DIRECTORY as PAST_PATH
 from raftkv.history.protocol import Place
 from raftkv.history.replay import apply_up_to
 from raftkv.history.spans import Record
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
 from raftkv.raft.types import Configuration, EntryId, Index, NodeId, Stored
+from raftkv.recovery.fork import INTENT_PATH
 from raftkv.recovery.startup import open_corrupt_log, open_log, open_state, snapshot_meta_of, stored_state
 from raftkv.server.recovery.descriptions import holding_of
+from raftkv.server.recovery.replacement import finish_replacement, is_replaced
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
+from raftkv.storage.scratch_copy import scratch_copy
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine
 from raftkv.storage.wal.corrupt_log import CorruptEntry
@@ -132,6 +137,23 @@ def open_survivor(disk: OsDisk, identity: Identity, events: EventLogger) -> Iter
         state, machine = state_of(only_copy=wal.recovered.snapshot.index > 0)  # the other nodes may be lost
         with closing(state):
             yield SurvivorData(load_identity(disk) or identity, wal, state, machine)  # a split may have changed it
+
+
+@contextmanager
+def read_survivor(data_dir: Path, events: EventLogger) -> Iterator[SurvivorData]:
+    """Like `open_survivor`, but change nothing in `data_dir`, which may be read-only.
+
+    Raises:
+        InvalidRequest: it is not the directory of a node.
+        StorageError: it is unusable, or its node is running.
+    """
+    names = [one for one in OsDisk(data_dir).list("") if one == INTENT_PATH or (is_replaced(one) and one != PAST_PATH)]
+    with scratch_copy(data_dir, names) as disk:
+        finish_replacement(disk)
+        if (identity := load_identity(disk)) is None:
+            raise InvalidRequest(f"{data_dir} is not the data directory of a node")
+        with open_survivor(disk, identity, events) as data:
+            yield data
 
 
 def _describe_corruption(corrupt: CorruptEntry) -> str:

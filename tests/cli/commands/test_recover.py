@@ -51,7 +51,7 @@ def test_recover_refuses_to_write_as_another_user(tmp_path: Path, monkeypatch: p
     before = contents(tmp_path)
     user = os.geteuid()
     monkeypatch.setattr(os, "geteuid", lambda: user + 1)
-    result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--show"])
+    result = CliRunner().invoke(main, ["recover", "--data-dir", str(tmp_path), "--cluster-name", "raftkv"])
     assert result.exit_code == 1
     assert "sudo -u" in result.output
     assert contents(tmp_path) == before
