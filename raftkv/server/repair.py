@@ -48,6 +48,7 @@ class RepairPhase(StartingHost):
         members: the peer addresses of the other members; at least one.
         log: the corrupt log, which `run` closes.
         stop: set to make the node stop.
+        superseded: called with the reason if the node meets a later epoch.
     """
 
     def __init__(
@@ -59,6 +60,7 @@ class RepairPhase(StartingHost):
         members: dict[NodeId, str],
         log: CorruptLog,
         stop: asyncio.Event,
+        superseded: Callable[[str], None],
     ) -> None:
         self._settings = settings
         self._cluster = cluster
@@ -66,6 +68,7 @@ class RepairPhase(StartingHost):
         self._log = log
         self._last = log.last_index
         self._stop = stop
+        self._superseded = superseded
         self._loop = asyncio.get_running_loop()
         self._finished = asyncio.Event()
         self._failure: BaseException | None = None
@@ -167,7 +170,7 @@ class RepairPhase(StartingHost):
 
     def on_superseded(self, reason: str) -> None:
         """Stop, because the cluster was recreated without this node and no peer will send it entries."""
-        self._events.warning("node_removed", reason=reason)
+        self._superseded(reason)
         self._stop.set()
 
     def on_connected(self, node: NodeId, hello: Hello) -> None:
