@@ -23,6 +23,7 @@ COMMITS = {
     "0.11.0": "0ae968dc",
     "0.12.0": "cd7d2b69",
     "1.0.0": "3cd3889f",
+    "2.0.0": "d2c25beb",
 }
 MACHINE_VERSIONS = {
     "0.1.0": 1,
@@ -39,6 +40,7 @@ MACHINE_VERSIONS = {
     "0.11.0": 8,
     "0.12.0": 8,
     "1.0.0": 8,
+    "2.0.0": 9,
 }
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent

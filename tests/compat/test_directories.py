@@ -12,7 +12,7 @@ import redis
 import raftkv
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects import syncobj
-from tests.compat import features, functions, internals, layouts, long_data, programs, tagged
+from tests.compat import features, functions, internals, layouts, long_data, programs, tagged, task_conditions
 from tests.compat.nodes import DEADLINE_S, NodeProcess, call, command_line, free_address, wait_until
 from tests.compat.recordings import DATA
 from tests.compat.release import COMMITS, unpack
@@ -24,6 +24,7 @@ with_features = pytest.mark.parametrize("release", [*COMMITS][1:])
 since_version_5 = pytest.mark.parametrize("release", [*COMMITS][4:])
 since_version_6 = pytest.mark.parametrize("release", [*COMMITS][5:])
 since_version_7 = pytest.mark.parametrize("release", [*COMMITS][6:])
+since_version_9 = pytest.mark.parametrize("release", [*COMMITS][14:])
 
 
 @pytest.fixture(params=COMMITS)
@@ -376,3 +377,27 @@ def test_the_copy_of_an_interrupted_live_import_is_kept_from_another_source(rele
         assert done.returncode == 1
         assert "another server" in done.stderr
         assert dict(zip(recorded, map(repr, call(client, *recorded)), strict=True)) == recorded
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["task_conditions_in_log", "task_conditions_in_snapshot"])
+@since_version_9
+def test_stored_settings_schedules_and_the_conditions_of_tasks_are_kept(release, name, tmp_path):
+    contents, client, peer = restore(release, name, tmp_path), free_address(), free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=peer) as node:
+        assert task_conditions.read(client) == contents["replies"]
+        [row] = json.loads(command_line("config", "get", "backup_keep", "--cluster", f"n1={peer}", "--json").stdout)
+        assert row["value"] == contents["backup_keep"]
+        tasks = features.declare_tasks(node)[0]
+        assert tasks.unschedule("leap day")
+        assert tasks.get("child").info().state == "scheduled"
+        tasks.get("parent").cancel()
+        wait_until("the child to end", lambda: tasks.get("child").info().state != "scheduled")
+
+
+@pytest.mark.long
+def test_a_directory_that_was_held_at_version_8_opens_whole_and_rises_to_the_held_version(tmp_path):
+    contents, client = restore("2.0.0", "held_at_version_8", tmp_path), free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address(), max_machine_version=9) as node:
+        features.check(client, contents)
+        assert node.status().machine_version == 9

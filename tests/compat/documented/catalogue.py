@@ -1,6 +1,6 @@
 """The tests of the last release that run its pages and examples, each with the files that it runs."""
 
-RELEASE = "1.0.0"
+RELEASE = "2.0.0"
 
 _GUIDE_RUNS = "test_the_examples_of_the_guide_run"
 
@@ -16,7 +16,7 @@ RUNNERS = {
     },
     "e2e/test_client_guide.py": {
         f"{_GUIDE_RUNS}[{page}]": page
-        for page in ("README.md", "docs/start.md", "docs/guides/python-client.md", "docs/guides/scripts.md")
+        for page in ("docs/start.md", "docs/guides/python-client.md", "docs/guides/scripts.md")
     },
     "e2e/test_command_line_guide.py": {
         f"{_GUIDE_RUNS}[{page}]": f"docs/{page}" for page in ("start.md", "guides/shell.md", "guides/data.md")
@@ -24,10 +24,10 @@ RUNNERS = {
     "e2e/test_embedding.py": {
         **{
             f"{_GUIDE_RUNS}[{name}]": f"docs/guides/{name}.md"
-            for name in ("embedding", "transactions", "state-machines", "changing-classes")
+            for name in ("embedding", "objects", "transactions", "state-machines", "changing-classes")
         },
         "test_the_guides_three_programs_survive_a_kill": "docs/guides/embedding.md",
-        "test_the_guides_autoscaled_program_leaves_the_cluster_at_sigterm": "docs/guides/embedding.md",
+        "test_the_guides_autoscaled_program_leaves_the_cluster_at_sigterm": "docs/guides/ephemeral-nodes.md",
         "test_the_example_counts_on_when_a_server_is_killed": "examples/visits.py",
         "test_the_order_book_trades_on_when_a_process_is_killed": "examples/order_book.py",
     },
@@ -61,14 +61,14 @@ RUNNERS = {
         "test_the_guide_keeps_an_import_off_its_directory_wherever_pytest_runs": "docs/guides/testing.md",
         "test_the_guide_on_tasks_and_the_word_count": "docs/guides/tasks.md examples/word_count.py",
         "test_the_guide_on_web_servers": "docs/guides/web-servers.md",
-        "test_the_guide_on_django": "docs/guides/django.md docs/guides/testing.md",
+        "test_the_guide_on_django": "docs/guides/tasks.md docs/guides/testing.md",
         "test_the_django_example": "examples/django_bank",
     },
 }
 """For each module below tests/, its tests and the paths that they run. An empty name selects the whole module."""
 
 RUNBOOKS = {
-    "docs/operations/deploy.md": ("Deploy", "After the first start"),
+    "docs/operations/deploy.md": ("Deploy",),
     "docs/operations/membership.md": ("Add a node",),
 }
 """The sections whose commands test_runbooks.py runs, in this order."""

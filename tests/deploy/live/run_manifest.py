@@ -1,6 +1,6 @@
 """deploy/kubernetes/raftkv.yaml, with IPv6 pods.
 
-It is applied over the objects of 1.0.0, and goes through a lost volume, a restart while a pod is not ready, and a restore.
+It is applied over the objects of the last release, and goes through a lost volume, a restart while a pod is not ready, and a restore.
 """
 
 from tests.compat.release import COMMITS

@@ -19,12 +19,15 @@ def run(*arguments):
     assert done.returncode == 0, done.stderr
 
 
-def split_cluster(directory):
-    """Two groups of one node that crashed after their split, and a backup of each."""
+def split_cluster(directory, *options):
+    """Two groups of one node that crashed after their split, and a backup of each. The founder grows with `options`."""
     with NodeProcess(directory) as home, NodeProcess(directory, "n2") as child:
         home.start_alone()
         wait_until("version 4 or later", lambda: home.status()["machine_version"] >= 4)
         call(home.client, *(["SET", key, "before the split"] for key in VALUES), "SELECT 1", "SET unsharded 1")
+        if options:
+            home.stop()
+            home.start_alone(*options)
         child.start("--join", home.peer, "--standby")
         child.wait_until_serving()
         run("shard", "enable", "--yes", "--server", home.client)

@@ -16,13 +16,13 @@ NEW_LONG_TESTS = (
 )  # fmt: skip
 
 
-def record_version(target, version):
+def record_version(target, version, *more_tests):
     """Record the logs of a release with this machine version."""
     budget_place = (RULES[version], "budget")
     (target / "logs").mkdir(exist_ok=True)
     steps = list(replay(long_data_log(), contextlib.nullcontext(), budget_place))
     save_log(target / "logs" / "long_data.msgpack.xz", steps)
-    tests = (*TESTS, *SHARD_TESTS, "tests/node/test_registry_quota.py")
+    tests = (*TESTS, *SHARD_TESTS, "tests/node/test_registry_quota.py", *more_tests)
     record(target, budget_place, tests, (*LONG_TESTS, *NEW_LONG_TESTS))
 
 
