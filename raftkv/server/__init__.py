@@ -54,7 +54,7 @@ Operations and embedding:
 - `admin_commands`: leadership transfer and membership changes.
 - `split_commands`: measures and moves a node before a split.
 - `recovery/`: a node's part in `raftkv recover` and `raftkv backup restore`.
-- `operator_requests`: dispatches an operator's requests on the peer port.
+- `operator_requests`: dispatches an operator's requests on the peer port. `operator_client` sends them.
 - `backup/`: full and continuous backups.
 - `starvation`: notices that an embedding program keeps the GIL from its node.
 - `local_reads`: direct reads for the threads of an embedding program.

@@ -7,7 +7,7 @@ only read are no steps, and neither are repetitions. A request that this module 
 import os
 import re
 
-from raftkv.admin import peer_ports
+from raftkv.server import operator_client
 from raftkv.server.startup.join import BOOTSTRAP
 from tests.server_sim.world import tcp
 from tests.server_sim.world.scheduler import current_process
@@ -44,7 +44,7 @@ class Steps:
         return self._command.is_alive and current_process() is self._command
 
     def _watch_requests(self):
-        send, encode = tcp.Endpoint.send, peer_ports.encode_operator_message
+        send, encode = tcp.Endpoint.send, operator_client.encode_operator_message
 
         def noted(request):
             if self._is_current():
@@ -64,7 +64,7 @@ class Steps:
                     self._take(f"after {self._awaited}", endpoint)
                 send(endpoint, packet)
 
-        tcp.Endpoint.send, peer_ports.encode_operator_message = watched, noted
+        tcp.Endpoint.send, operator_client.encode_operator_message = watched, noted
 
     def _change_in(self, packet, endpoint):
         """Return the request in `packet` and its destination, if it may change something."""
