@@ -8,6 +8,7 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Iterable
+from typing import TextIO
 
 import click
 import msgspec
@@ -28,6 +29,12 @@ class OutputFailed(click.ClickException):
     exit_code = 3
 
 
+def discard_output(stream: TextIO) -> None:
+    """Give up a stream that has failed. Otherwise the flush at exit would fail again, and change the exit code."""
+    with open(os.devnull, "wb") as nowhere:
+        os.dup2(nowhere.fileno(), stream.fileno())
+
+
 def write_result(output: bytes, *, report_broken_pipe: bool = True) -> None:
     """Write the result of a request that has taken effect.
 
@@ -42,8 +49,7 @@ def write_result(output: bytes, *, report_broken_pipe: bool = True) -> None:
         sys.stdout.buffer.write(output)
         sys.stdout.flush()
     except OSError as error:
-        with open(os.devnull, "wb") as nowhere:  # otherwise the flush at exit would fail again and change the exit code
-            os.dup2(nowhere.fileno(), sys.stdout.fileno())
+        discard_output(sys.stdout)
         if isinstance(error, BrokenPipeError) and not report_broken_pipe:
             sys.exit(OutputFailed.exit_code)
         raise OutputFailed(f"the request succeeded, but its result could not be written: {error}") from error

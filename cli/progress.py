@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -25,6 +26,9 @@ def progress_bar(action: str) -> Iterator[Callable[[int, int], None]]:
 @contextmanager
 def interrupt_on_sigterm() -> Iterator[None]:
     """Treat SIGTERM and SIGHUP like Ctrl-C, so that partial results are deleted. Under nohup, SIGHUP stays ignored."""
+    if threading.current_thread() is not threading.main_thread():  # only that thread handles signals
+        yield
+        return
     previous = {signal.SIGTERM: signal.signal(signal.SIGTERM, signal.default_int_handler)}
     if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
         previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, _interrupt_once)

@@ -15,6 +15,7 @@ import click
 
 import raftkv
 from raftkv.admin.cluster import Admin
+from raftkv.admin.effects import note_change
 from raftkv.admin.sharding.keys import is_cross_slot
 from raftkv.admin.transfer.live import PAGE_KEYS, keys_with_prefix, read_keys
 from raftkv.admin.transfer.records import REGISTRY, SCALARS, Record
@@ -200,6 +201,7 @@ def delete(keys: tuple[bytes, ...], registry: bool, admin: Admin, timeout: float
                     deleted += _delete(client, batch, admin)
         except RaftkvError, KeyboardInterrupt, BadLine:
             if deleted:
+                note_change()
                 click.echo(f"{deleted} keys were deleted before this error:", err=True)
             raise
     write_result(b"%d\n" % deleted)

@@ -11,8 +11,9 @@ import click
 import msgspec
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.effects import note_change
 from raftkv.client.source import Resolver
-from raftkv.errors import RaftkvError, UnknownTask
+from raftkv.errors import RaftkvError, Refused, ReplyError, UnknownTask
 from raftkv.tasks import Tasks
 from raftkv.tasks.backlog import read_backlog
 from raftkv.tasks.handle import State
@@ -31,10 +32,18 @@ def tasks() -> None:
 
 
 @contextmanager
-def _open(admin: Admin, timeout: float | None) -> Iterator[Tasks]:
+def _open(admin: Admin, timeout: float | None, *, in_steps: bool = False) -> Iterator[Tasks]:
+    """If the block changes tasks `in_steps`, a cluster that fails in the middle may have applied some of them."""
     with open_client(admin, timeout) as client:
+        if in_steps:
+            with suppress(ReplyError):  # the block gets its own refusal
+                client.ping()
         try:
             yield Tasks(client)
+        except Refused:
+            if in_steps:
+                note_change()
+            raise
         except UnknownTask as error:
             raise NegativeResult(str(error)) from error
 
@@ -140,7 +149,7 @@ def retry(task_id: str | None, every: bool, admin: Admin, timeout: float | None,
         raise click.UsageError("give either an ID or --all")
     if not every and any(value is not None for value in filters.values()):
         raise click.UsageError("--queue and --name need --all")
-    with _open(admin, timeout) as app:
+    with _open(admin, timeout, in_steps=True) as app:
         if task_id is None:
             write_result(b"%d\n" % app.retry_all(**filters))
             return
@@ -186,5 +195,5 @@ def purge(state: State, admin: Admin, timeout: float | None, **filters: str | No
 
     Schedules are deleted only with --name raftkv.schedule.
     """
-    with _open(admin, timeout) as app:
+    with _open(admin, timeout, in_steps=True) as app:
         write_result(b"%d\n" % app.purge(state, **filters))

@@ -155,7 +155,7 @@ class Restart:
             now = self._healthy_status()
             return now.leader if now is not None and now.leader != leader.name else None
 
-        Admin(self._with_login(leader.client or "")).ask("RAFTKV.TRANSFER")
+        Admin(self._with_login(leader.client or "")).change("RAFTKV.TRANSFER")
         self._report(
             f"{leader.name} transferred leadership to {self._wait(f'a leader other than {leader.name}', other)}"
         )

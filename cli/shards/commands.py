@@ -151,7 +151,7 @@ def add(
     pause for about a second. Run it again after an interruption, and it continues.
 
     Groups cannot be merged, so it stops if the split would do harm, unless the matching --ignore option is given. Exits
-    with 1 if no group was added.
+    with 1 if it has changed nothing, and with 3 if it stopped after a step.
     """
     if len({*names}) < len(names):
         raise InvalidSettings("a node is named twice")

@@ -8,6 +8,7 @@
     cluster_settings  reads and changes the stored settings, through the peer ports
     bootstrap      founds a cluster, through the peer ports of its empty nodes
     completion     waits for a membership change or a leadership transfer
+    effects        records whether a command may have changed anything, for its exit code
     member_plan    previews a membership change
     reporter       `Reporter`: receives notes and progress, and spells the commands that messages advise
     diagnosis/     the health of a cluster, and its problems

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeVar
+from contextlib import nullcontext
+from typing import Final, TypeVar
 
+from raftkv.admin.effects import changing
 from raftkv.codec.handshake import OBSERVER, Hello
 from raftkv.codec.operator_requests import Reply, Request
 from raftkv.server.operator_client import connect, exchange
@@ -13,6 +15,8 @@ from raftkv.server.startup.join import INQUIRY_SECONDS
 from raftkv.server.tls import NodeTls
 
 _Reply = TypeVar("_Reply", bound=Reply)
+_READS: Final = ("Describe", "Read", "Check")
+"""How the names of the requests that change nothing begin."""
 
 
 class PeerPorts:
@@ -48,4 +52,5 @@ class PeerPorts:
             Uncertain: the request was sent, and has no known outcome.
         """
         inquiry, _ = await connect(name, self.cluster[name], self._secret, self._tls)
-        return await exchange(inquiry, name, request, kind, timeout_s)
+        with nullcontext() if type(request).__name__.startswith(_READS) else changing():
+            return await exchange(inquiry, name, request, kind, timeout_s)

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.completion import POLL_S
+from raftkv.admin.effects import note_change
 from raftkv.admin.sharding.groups import at_group, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
@@ -39,6 +40,7 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
     """Purge the cluster of `status`, with all its groups."""
     groups = find_groups(admin, status)
     result = Purge(failed={group.name: group.problem for group in groups if group.status is None})
+    note_change()
     result.left += _await_files(admin) + _purge_machines(admin)
     parts = [(f"{group.name}/", at_group(admin, group), group.status) for group in groups if group.status]
     for prefix, members, found in parts if groups else [("", admin, status)]:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from raftkv.admin.cluster import MAX_CAUGHT_UP_LAG, Admin
+from raftkv.admin.effects import changing
 from raftkv.admin.reporter import Hint
 from raftkv.admin.sharding.groups import FoundGroup, require_serving
 from raftkv.admin.sharding.steps import PAUSE_S, STEP_TIMEOUT_S, ask_leader, await_outcome, state_of
@@ -91,6 +92,7 @@ def staying_members(admin: Admin, names: Sequence[str]) -> Admin:
     return admin.at_members(admin.leader_status(), without=names)
 
 
+@changing()
 def run_split(admin: Admin, names: Sequence[str], slots: range, pause_s: float) -> None:
     """Pass `slots` from the group at `admin` to its standbys `names`, and wait until they serve.
 

@@ -136,7 +136,7 @@ def test_del_reads_keys_that_scan_wrote(monkeypatch: pytest.MonkeyPatch) -> None
 def test_keys_before_a_bad_line_are_deleted() -> None:
     """The message says so."""
     result, asked = run(lambda request: b":%d\r\n" % (len(request) - 1), "del", "-", stdin=b'a\nb\n"x\nc\n')
-    assert (result.exit_code, asked) == (1, [[b"DEL", b"a", b"b"]])
+    assert (result.exit_code, asked) == (3, [[b"DEL", b"a", b"b"]])
     assert "2 keys were deleted before this" in result.stderr
 
 
@@ -184,9 +184,9 @@ def test_a_closed_standard_file_changes_no_outcome(closed: str, arguments: tuple
 
 
 def test_a_deletion_that_ends_early_reports_its_progress() -> None:
-    """A line that is no key ends it after those before it, whose number is told; the exit code is 1, for nodes were asked."""
+    """A line that is no key ends it after those before it, whose number is told; the exit code is 3, because keys are gone."""
     result, asked = run(lambda request: b":1\r\n", "del", "named", "-", stdin=b'"x')
-    assert (result.exit_code, asked) == (1, [[b"DEL", b"named"]])
+    assert (result.exit_code, asked) == (3, [[b"DEL", b"named"]])
     assert "1 keys were deleted before this" in result.stderr
     assert "line 1" in result.stderr
 
