@@ -7,8 +7,8 @@ only read are no steps, and neither are repetitions. A request that this module 
 import os
 import re
 
+from raftkv.codec.handshake import BOOTSTRAP
 from raftkv.server import operator_client
-from raftkv.server.startup.join import BOOTSTRAP
 from tests.server_sim.world import tcp
 from tests.server_sim.world.scheduler import current_process
 
