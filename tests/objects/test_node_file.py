@@ -1,12 +1,15 @@
 """`Node` completes its arguments from a settings file and from the member list."""
 
 import inspect
+from itertools import chain
 
 import pytest
 
 import raftkv
 from raftkv.embedded.node_file import NOT_FOR_EMBEDDED_NODES
+from raftkv.embedded.secret_variables import VARIABLES
 from raftkv.server.settings import NodeSettings, user_fields
+from raftkv.testing import Cluster
 from raftkv_cli.commands.node import node as node_command
 from raftkv_cli.config.options import settings_of
 from raftkv_cli.main import main
@@ -92,3 +95,37 @@ def test_without_a_file_the_directory_is_a_required_argument():
     """Leaving it out raises what Python raises for any other."""
     with pytest.raises(TypeError, match="data_dir"):
         raftkv.Node()
+
+
+@pytest.mark.parametrize(
+    ("variable", "argument", "settings"),
+    [
+        ("RAFTKV_PASSWORD", "password", {"client": "127.0.0.1:7001"}),
+        ("RAFTKV_PASSWORD_FILE", "password", {"client": None, "sentinel": "127.0.0.1:7301"}),
+        ("RAFTKV_SECRET", "secret", {"join": "127.0.0.1:7102"}),
+        ("RAFTKV_SECRET_FILE", "secret", {"peer": "127.0.0.1:7101"}),
+        ("RAFTKV_BACKUP_KEY", "backup_key", {"backup_to": "backups"}),
+        ("RAFTKV_BACKUP_KEY_FILE", "backup_key", {"backup_to": "backups"}),
+        ("RAFTKV_TLS_KEY", "tls_key", {"client": "127.0.0.1:7001"}),
+    ],
+)
+def test_a_secret_in_a_variable_is_refused_if_the_node_would_lack_it(monkeypatch, variable, argument, settings):
+    monkeypatch.setenv(variable, "value")
+    with pytest.raises(raftkv.InvalidSettings, match=f"{variable}, .*{argument}=None"):
+        raftkv.Node(None, **settings)
+    raftkv.Node(None, **settings, **{argument: None})
+    raftkv.Node(None)
+    monkeypatch.setenv(variable, "")
+    raftkv.Node(None, **settings)
+
+
+def test_a_secret_from_the_file_is_not_missing(monkeypatch, config):
+    monkeypatch.setenv("RAFTKV_PASSWORD", "that of another user")
+    assert raftkv.Node(config=config)._settings.password == b"sixteen letters or more"
+
+
+def test_a_test_cluster_ignores_the_secrets_in_variables(monkeypatch, own_logging):
+    for variable in chain.from_iterable(VARIABLES.values()):
+        monkeypatch.setenv(variable, "value")
+    with Cluster(1) as cluster:
+        assert cluster.client.get("key") is None

@@ -5,6 +5,7 @@ import shutil
 import pytest
 from click.testing import CliRunner
 
+from raftkv.errors import InvalidSettings
 from raftkv.objects.syncobj import SyncObjConf
 from raftkv_cli.main import main
 from tests.objects.syncobj.conftest import SECONDS, addresses
@@ -70,3 +71,15 @@ def test_the_client_port_can_require_a_password(make):
     make(own=peer, others=[], clientAddress=client, clientPassword="for clients").add(sync=True, timeout=SECONDS)
     assert "NOAUTH" in CliRunner().invoke(main, ["get", "key", "--server", client]).output
     run("status", "--server", client, "--password", "for clients")
+
+
+def test_a_secret_in_a_variable_of_a_node_is_not_ignored(make, monkeypatch):
+    [client] = addresses(1)
+    monkeypatch.setenv("RAFTKV_PASSWORD_FILE", "password")
+    monkeypatch.setenv("RAFTKV_TLS_KEY", "client.key")
+    with pytest.raises(InvalidSettings, match="clientPassword=None"):
+        make(clientAddress=client)
+    make(clientAddress=client, clientPassword=None, autoTick=False)
+    monkeypatch.setenv("RAFTKV_SECRET_FILE", "secret")
+    with pytest.raises(InvalidSettings, match="RAFTKV_SYNCOBJ_PASSWORD"):
+        make()
