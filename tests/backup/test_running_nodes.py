@@ -216,3 +216,25 @@ def metric(admin, name):
     lines = connection.getresponse().read().decode().splitlines()
     connection.close()
     return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("moment", [(), ("--at", "0s")])
+def test_a_node_with_a_passphrase_gives_a_plain_backup_only_on_request(tmp_path, monkeypatch, moment):
+    (tmp_path / "key").write_bytes(PASSPHRASE)
+    with node_at(tmp_path / "live", backup_key=PASSPHRASE) as live:
+        live.client.set("key", "value")
+        options = ("--server", address(live), *moment)
+        assert "--no-encryption" in run("create", tmp_path / "backup", *options, exit_code=2)
+        assert not (tmp_path / "backup").exists()
+        run("create", tmp_path / "backup", *options, "--no-encryption", "--key-file", tmp_path / "key", exit_code=2)
+        monkeypatch.setenv("RAFTKV_BACKUP_KEY_FILE", str(tmp_path / "key"))
+        run("create", tmp_path / "encrypted", *options)
+        run("create", tmp_path / "plain", *options, "--no-encryption")
+    assert Backup(locate(str(tmp_path / "encrypted")), PASSPHRASE).manifest.salt is not None
+    assert Backup(locate(str(tmp_path / "plain"))).manifest.salt is None
+
+
+def test_a_passphrase_in_a_variable_that_is_not_read_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTKV_BACKUP_KEY", PASSPHRASE.decode())
+    assert "RAFTKV_BACKUP_KEY" in run("create", tmp_path / "backup", "--server", tmp_path, exit_code=2)

@@ -74,6 +74,7 @@ class Exports:
         self._sweep_is_due = False
         self.claim = ""
         """The node's claim, with `take_over`."""
+        self.has_passphrase = False
 
     def begin(self, reader: Hashable, is_abandoned: Callable[[], bool]) -> Source:
         """Begin an export of the current state for `reader`, in place of its previous one, and describe it.
@@ -95,7 +96,7 @@ class Exports:
     def describe(self, rows: Rows) -> Source:
         """Return the source of a backup of `rows`, a view of the current state."""
         source = describe_state(self._identity, rows, self._wall_ms(), self._state.store.estimated_rows())
-        origin = self.origin()
+        source, origin = replace(source, has_passphrase=self.has_passphrase or UNSET), self.origin()
         return replace(
             source, founding=origin.founding.hex(), incarnations=origin.incarnations, claim=self.claim or UNSET
         )
