@@ -41,6 +41,7 @@ def export(
     form: str,
     replace: bool,
     db: int | None,
+    without_tasks: bool,
     backup_key_file: Path | None,
 ) -> None:
     """Write the keys of the backup at SRC to FILE or standard output.
@@ -69,6 +70,6 @@ def export(
             reporter.notice(f"exporting {group}the cluster {state.cluster_name} as of {moment}")
         return copy.snapshots
 
-    count = export_to(file, form, replace, db, take, patterns)
+    count = export_to(file, form, replace, db, without_tasks, take, patterns)
     if patterns and not count:
         reporter.warn("no key of that moment matches --match")

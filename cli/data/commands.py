@@ -49,6 +49,7 @@ def export(
     form: str,
     replace: bool,
     db: int | None,
+    without_tasks: bool,
     allow_stale: bool,
     without: tuple[str, ...],
     timeout: float,
@@ -58,7 +59,8 @@ def export(
 
     The export shows one moment, with every write that was acknowledged before the command started. `raftkv import`
     reads its JSON Lines. It has no users, tasks, locks or leased registry keys; `raftkv backup` copies a whole cluster.
-    The export of a sharded cluster has all groups, each at its own moment.
+    The exit code is 1 if it leaves out unfinished tasks or schedules. The export of a sharded cluster has all groups, each
+    at its own moment.
 
     `raftkv export --format resp | redis-cli --pipe` loads the keys into Redis, and replaces those of the same names.
     """
@@ -70,7 +72,7 @@ def export(
     def take(spools: ExitStack) -> list[Snapshot]:
         return take_snapshots(spools, admin, slots, without, timeout_s=timeout, allow_stale=allow_stale)
 
-    export_to(file, form, replace, only_db, take)
+    export_to(file, form, replace, only_db, without_tasks, take)
 
 
 def _leave_out(admin: Admin, names: tuple[str, ...], slots: range) -> tuple[Admin, tuple[str, ...]]:

@@ -71,11 +71,13 @@ def write_export(
     progress: Progress,
     show: ShowLine | None,
     patterns: Sequence[Pattern] = (),
+    lost_tasks: int = 0,
 ) -> tuple[int, list[str]]:
     """Write an export in the format `form`. Return the number of keys, and the warnings about them.
 
     If `show` is given, it gets the JSON Lines in place of `output`, before they are encoded. With `patterns`, the
-    export has only the keys that match one, and no function libraries.
+    export has only the keys that match one, and no function libraries. JSON Lines record `lost_tasks`, so that an
+    import reports them too: a pipeline has the exit code of its last command.
     """
     count = seen = 0
     total = sum(snapshot.estimated_keys() for snapshot in snapshots)
@@ -100,9 +102,9 @@ def write_export(
         warnings += commands.warnings()
     else:
         records = chain.from_iterable(records_of(snapshot, db, wanted) for snapshot in snapshots)
-        _write_lines(output, records, count_key, show)
-        for tasks in left_out(snapshots, ["tasks"]) if db is None and wanted is None else ():
-            warnings.append(f"the export leaves out the cluster's {tasks}; a backup has them")
+        _write_lines(output, records, count_key, show, lost_tasks)
+    if db is None and wanted is None and (kinds := ", ".join(left_out(snapshots, has_registry=form != "resp"))):
+        warnings.append(f"the export leaves out the cluster's {kinds}; a backup has them")
     if wanted is None and (form != "resp" or db is not None):
         warnings += omitted_libraries(snapshots)
     output.flush()
@@ -111,7 +113,7 @@ def write_export(
 
 
 def _write_lines(
-    output: IO[bytes], records: Iterator[Record], count_key: Callable[[], None], show: ShowLine | None
+    output: IO[bytes], records: Iterator[Record], count_key: Callable[[], None], show: ShowLine | None, lost_tasks: int
 ) -> None:
     encode = msgspec.json.Encoder().encode
 
@@ -126,4 +128,4 @@ def _write_lines(
         write(to_line(record))
         if not record.more:
             count_key()
-    write({MARKER: "end"})
+    write({MARKER: "end"} | ({"tasks_left_out": lost_tasks} if lost_tasks else {}))

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from raftkv.admin.transfer.records import REGISTRY, SCALARS, BadFile, Element, Record, in_parts
+from raftkv.admin.transfer.records import REGISTRY, SCALARS, BadFile, Element, Record, Unsupported, in_parts
 from raftkv.admin.transfer.stream_state import stream_state
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent, encode_stream_dump
 from raftkv.kv.replies import CommandError
@@ -74,6 +74,7 @@ class Line(_Strict):
 class _Marker(Struct):
     raftkv_export: Literal["begin", "end"]
     version: int = VERSION
+    tasks_left_out: _Count = 0
 
 
 _decode_line: Final = msgspec.json.Decoder(Line, strict=False).decode  # some tools write 2 as 2.0 or "2"
@@ -144,7 +145,7 @@ def _group_to_json(group: GroupContent) -> _Group:
 # Reading
 
 
-def read_lines(lines: Iterable[str]) -> Iterator[Record]:
+def read_lines(lines: Iterable[str]) -> Iterator[Record | Unsupported]:
     """Yield the records of `lines`. Raises `BadFile`."""
     is_open, number = False, 0
     for number, text in enumerate(lines, 1):
@@ -154,7 +155,10 @@ def read_lines(lines: Iterable[str]) -> Iterator[Record]:
             raise BadFile("it is not UTF-8; save the file as UTF-8", number) from error
         except (ValueError, RecursionError) as error:
             if text.strip():
-                begins = _begins(text, number, error)
+                marker = _marker(text, number, error)
+                if marker.tasks_left_out:
+                    yield Unsupported(f"the export lacks unfinished tasks or schedules ({marker.tasks_left_out:,})")
+                begins = marker.raftkv_export == "begin"
                 if begins and is_open:
                     raise BadFile("an export begins here, but the previous one is incomplete", number) from error
                 is_open = begins
@@ -181,8 +185,8 @@ def read_lines(lines: Iterable[str]) -> Iterator[Record]:
         raise BadFile(f'the export is incomplete: it ends here, without the line {{"{MARKER}":"end"}}', number)
 
 
-def _begins(text: str, number: int, reason: Exception) -> bool:
-    """Return whether `text` opens or closes an export. Raise `BadFile` with `reason` if it does neither."""
+def _marker(text: str, number: int, reason: Exception) -> _Marker:
+    """Decode the line that opens or closes an export. Raise `BadFile` with `reason` if `text` does neither."""
     try:
         marker = msgspec.json.decode(text.lstrip("\ufeff"), type=_Marker, strict=False)
     except (ValueError, RecursionError) as error:
@@ -192,7 +196,7 @@ def _begins(text: str, number: int, reason: Exception) -> bool:
         raise BadFile(f"{reason}{hint}", number) from reason
     if marker.version != VERSION:
         raise BadFile(f"the export has version {marker.version}, and this release reads {VERSION}; upgrade", number)
-    return marker.raftkv_export == "begin"
+    return marker
 
 
 def _fill(record: Record, line: Line) -> list[Element] | None:

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 from typing import IO
 
 from raftkv.admin.transfer.destination import Request
-from raftkv.admin.transfer.left_out import left_out
 from raftkv.admin.transfer.libraries import exported_libraries
 from raftkv.admin.transfer.records import REGISTRY, Record
 from raftkv.admin.transfer.report import counted_keys, key_name
@@ -28,9 +27,8 @@ class RespExport:
         self._snapshots = snapshots
         self._only_db = only_db
         self._wanted = wanted
-        self._is_whole = only_db is None and wanted is None
         self._selected_db: int | None = None
-        self._libraries, self._conflicts = exported_libraries(snapshots if self._is_whole else [])
+        self._libraries, self._conflicts = exported_libraries(snapshots if only_db is None and wanted is None else [])
         self._highest_db = 0
         self._keys_with_field_ttls = 0
         self._last_with_field_ttls: tuple[int, bytes] | None = None
@@ -49,8 +47,6 @@ class RespExport:
     def warnings(self) -> Iterator[str]:
         """Yield what `write` has left out, and what not every Redis server can hold."""
         yield from self._conflicts
-        if self._is_whole and (kinds := ", ".join(left_out(self._snapshots))):
-            yield f"the export for Redis leaves out the cluster's {kinds}"
         if self._last_with_field_ttls is not None:
             db, key = self._last_with_field_ttls
             yield (

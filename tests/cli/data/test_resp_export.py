@@ -174,7 +174,7 @@ def test_ttls_of_fields_are_written_with_a_warning(cli, target, monkeypatch):
 def test_what_redis_cannot_hold_is_counted(make_node):
     """None of it becomes a key."""
     with make_node() as node:
-        arguments = ["export", "--format", "resp", "--server", node.url]
+        arguments = ["export", "--format", "resp", "--without-tasks", "--server", node.url]
         assert CliRunner().invoke(main, arguments).output == ""
         raftkv.Registry(node).put("config", "value")
         _, add, _ = declare_tasks(node)
@@ -182,9 +182,32 @@ def test_what_redis_cannot_hold_is_counted(make_node):
         node.client.execute("ACL", "SETUSER", "shop")
         with raftkv.Lock(node, "held"):
             exported = CliRunner().invoke(main, arguments)
-        assert "tasks (1)" in CliRunner().invoke(main, ["export", "--server", node.url]).stderr
+            lines = CliRunner().invoke(main, ["export", "--server", node.url])
+    assert "cluster's tasks (1), locks (1), leases (1), users (1);" in lines.stderr
     assert (exported.exit_code, exported.stdout_bytes) == (0, b"")
     assert "registry keys (1), tasks (1), locks (1), leases (1), users (1)" in exported.stderr
+
+
+def test_an_export_and_its_import_fail_if_unfinished_tasks_are_left_out(make_node):
+    """Both still copy every key."""
+
+    def codes(*options):
+        exported = CliRunner().invoke(main, ["export", "--server", node.url, *options])
+        imported = CliRunner().invoke(main, ["import", "-", "--server", node.url], input=exported.stdout_bytes)
+        assert ("1 already there" in imported.stdout) == ("--db" not in options)
+        return exported.exit_code, imported.exit_code
+
+    with make_node() as node:
+        node.client.set("key", "value")
+        tasks, add, _ = declare_tasks(node)
+        waiting = add.options(delay=3600).enqueue(1)
+        assert (codes(), codes("--without-tasks"), codes("--db", "1")) == ((1, 1), (0, 0), (0, 0))
+        for options in (["--format", "resp"], ["--db", "0"]):
+            assert CliRunner().invoke(main, ["export", "--server", node.url, *options]).exit_code == 1
+        waiting.cancel()
+        assert codes() == (0, 0)
+        tasks.schedule("nightly", "0 3 * * *", add, args=[1])
+        assert codes() == (1, 1)
 
 
 def test_a_terminal_gets_no_raw_values(cli):
