@@ -76,8 +76,9 @@ class RepairPhase(StartingHost):
         self._events = event_logger().bind(node=settings.name)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="raftkv-repair")
         self._origin = origin
+        others, needs_proof = settings.handshake_secrets, settings.peers_need_password
         self._network = PeerNetwork(
-            info, settings.secret or b"", self, tls=settings.tls, other_secrets=settings.other_secrets
+            info, settings.secret or b"", self, tls=settings.tls, other_secrets=others, needs_proof=needs_proof
         )
         self._repair = Repair(
             settings.name, log, sorted(members), self._background, self._send, self._ended, info.incarnation
