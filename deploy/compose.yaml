@@ -15,6 +15,7 @@ x-node: &node
   stop_grace_period: 60s
   # For a continuous backup, write RAFTKV_BACKUP_TO, RAFTKV_BACKUP_LOG_MS=1s and the store's credentials to this file.
   # env_file: backup.env
+  # For backups over SFTP, add ./known_hosts:/etc/ssh/ssh_known_hosts:ro to each node's volumes.
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

@@ -8,6 +8,7 @@ import tomllib
 import pytest
 from click.testing import CliRunner
 
+from raftkv.backup import known_hosts
 from raftkv_cli.main import main
 from tests.deploy.chart import ALERTS, CHART, MANIFEST, manifest, render
 
@@ -51,6 +52,19 @@ def test_the_chart_is_a_dependency_under_a_name_of_its_own(tmp_path):
     as_dependency = render(release="shop", chart=tmp_path)
     as_release = render("--set=prometheus.scrape=true,prometheus.alerts=true", release="store")
     assert list(yaml.safe_load_all(as_dependency)) == list(yaml.safe_load_all(as_release))
+
+
+def test_the_pods_read_the_known_hosts_where_a_node_looks_for_them(tmp_path):
+    (tmp_path / "hosts").write_text(text := "[nas]:2222 ssh-ed25519 AAAA\nnas ssh-rsa BBBB\n")
+    found = [*filter(None, yaml.safe_load_all(render(f"--set-file=backup.knownHosts={tmp_path / 'hosts'}")))]
+    [pod] = [one["spec"]["template"]["spec"] for one in found if one["kind"] == "StatefulSet"]
+    maps = {one["metadata"]["name"]: one["data"] for one in found if one["kind"] == "ConfigMap"}
+    volumes = {one["name"]: maps[one["configMap"]["name"]] for one in pod["volumes"] if "configMap" in one}
+    mounts = pod["containers"][0]["volumeMounts"]
+    files = {
+        f"{one['mountPath']}/{name}": data for one in mounts for name, data in volumes.get(one["name"], {}).items()
+    }
+    assert files[known_hosts.FILES[1]] == text
 
 
 def test_the_backup_is_continuous_only_on_request():

@@ -58,6 +58,8 @@ backup:
   credentialsSecret: ""
   # A Secret whose key `passphrase` encrypts the backups.
   passphraseSecret: ""
+  # The SFTP server's lines of a known_hosts file, as with --set-file. The pods read them as /etc/ssh/ssh_known_hosts.
+  knownHosts: ""
 
 # Further environment variables: any node setting, such as RAFTKV_QUOTA_BYTES: 10GiB, or AWS_ENDPOINT_URL.
 env: {}
