@@ -91,7 +91,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/backup/hashes.py": "it resolves the path of the backups, for a report",
     "raftkv/server/startup/preflight.py": "it examines a directory that no node has opened, and changes nothing",
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
-    "raftkv/tasks/resources.py": "it reads the limits of the process from /proc and /sys",
+    "raftkv/resources.py": "it reads the limits of the process from /proc and /sys",
     "raftkv/tls/authority.py": "it writes certificates, outside any data directory",
     "raftkv/text/replacing.py": "it replaces users' files and certificates, outside any data directory",
     "raftkv/tls/client.py": "it notices when a client's certificates change",

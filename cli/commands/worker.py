@@ -13,10 +13,10 @@ from contextlib import nullcontext
 import click
 
 from raftkv.embedded.ownership import fenced_nodes
+from raftkv.resources import usable_cpus
 from raftkv.server.settings import Address
 from raftkv.tasks.child import LOG_FORMAT
 from raftkv.tasks.health import serving_probes
-from raftkv.tasks.resources import usable_cpus
 from raftkv.tasks.worker import MAX_CONCURRENCY, Worker
 from raftkv_cli.config.options import AddressType
 from raftkv_cli.config.value_types import Seconds, Size

@@ -28,8 +28,9 @@ from raftkv.kv.commands.strings import Set
 from raftkv.kv.commands.table import Kind, Read, Write, decode_applied
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.cost_limits import LONG_BYTES
-from raftkv.kv.deferral import DEFERRED, EntryCapacity
+from raftkv.kv.deferral import DEFERRED, EntryCapacity, is_unconditional
 from raftkv.kv.execute import apply_one, read_one
+from raftkv.kv.kept_replies import KeptReplies
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.sessions import (
@@ -67,6 +68,7 @@ class Entry(Protocol):
     capacity: EntryCapacity
     sessions: SessionChanges
     clients: SessionChanges
+    replies: KeptReplies
     command_bytes: int
 
 
@@ -96,6 +98,8 @@ def _apply_session_batch(
     first = session_batch.first + duplicates
     new = commands[duplicates:] if duplicates else commands
     replies: list[Reply]
+    kept = entry.replies
+    kept.begin_batch(session_batch.session)
     if sessions.must_defer(session_batch) or (type(changes) is ShardedChanges and changes.shards.defers_writes):
         replies = []
     else:
@@ -108,7 +112,8 @@ def _apply_session_batch(
             log.begin_batch(session_batch.session, session_batch.first, duplicates)
             log.add_sets([command.key for command in cast("list[Set]", new[:done])], changes.rows)
         if done < len(new):
-            replies += yield from _apply_commands(new[done:], changes, clients, capacity)
+            room = sessions.reply_room(session_batch)
+            replies += yield from _apply_commands(new[done:], changes, clients, capacity, kept, room)
             if log is not None:
                 changes.mark()
                 log.end_batch(duplicates + len(replies), changes.rows)
@@ -116,9 +121,9 @@ def _apply_session_batch(
     if deferred:
         replies += [DEFERRED] * deferred
     known = sessions.kept(session_batch.session, session_batch.first, duplicates) if duplicates else []
-    sessions.applied(session_batch, first, replies, deferred=deferred > 0)
+    sessions.applied(session_batch, first, replies, kept.batch_bytes, deferred=deferred > 0)
     lookups, misses, changes.read_lookups, changes.read_misses = changes.read_lookups, changes.read_misses, 0, 0
-    replies = known + replies if known else replies
+    replies = kept.end_batch(known, replies)
     return SessionBatchReplies(session_batch.session, session_batch.first, replies, None, lookups, misses)
 
 
@@ -159,9 +164,14 @@ def _are_plain_sets(commands: list[Read | Write], changes: Changes) -> bool:
 
 
 def _apply_commands(
-    commands: list[Read | Write], changes: Changes, clients: SessionChanges, capacity: EntryCapacity
+    commands: list[Read | Write],
+    changes: Changes,
+    clients: SessionChanges,
+    capacity: EntryCapacity,
+    kept: KeptReplies,
+    reply_room: int,
 ) -> Generator[ApplyPhase, None, list[Reply]]:
-    """Apply `commands` until one does not fit the entry, and return the replies to those applied.
+    """Apply `commands` until one does not fit the entry or the `reply_room`, and return the replies to those applied.
 
     Most commands cost nothing but their rows. The slice and the entry's capacity are not checked after each of those.
     """
@@ -171,6 +181,8 @@ def _apply_commands(
     observer, sharded = changes.observer, changes if type(changes) is ShardedChanges else None
     short_read_bytes, log = 0, changes.access_log
     for command in commands:
+        if kept.batch_bytes >= reply_room and not is_unconditional(command):
+            break
         if observer is not None and not observer.admits_command():
             break
         if budget.begin_command() or len(changes.rows) >= check_at_rows:
@@ -186,7 +198,8 @@ def _apply_commands(
         try:
             # The fast path: a quick write that contains no other command, and whose errors need no translation.
             if not (uses_v1_errors or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:
-                replies.append(apply_one(command, changes) if sharded is None else sharded.run(apply_one, command))
+                reply = apply_one(command, changes) if sharded is None else sharded.run(apply_one, command)
+                replies.append(reply if type(reply) is int or reply is OK else kept.add(reply))
                 continue
             if _is_slow(command, changes.version):
                 yield ApplyPhase.COMPUTE
@@ -195,15 +208,16 @@ def _apply_commands(
                 reply = command.apply_in(clients, lambda encoded: _apply_encoded(encoded, changes))
                 if type(command) is Once and command.waits and not command.leaves_free(reply):
                     changes.pushed[command.session] = None  # the client may be waiting for this reply on another node
-                replies.append(changes.rules.session_reply(reply) if uses_v1_errors else reply)
+                if uses_v1_errors:
+                    reply = changes.rules.session_reply(reply)
             elif type(command) is ShortRead:
                 if (answered := apply_if_short(command, changes, SESSION_BATCH_BYTES - short_read_bytes)) is None:
                     break
                 reply, size = answered
-                replies.append(reply)
                 short_read_bytes += size
             else:
-                replies.append(_execute(command, changes))
+                reply = _execute(command, changes)
+            replies.append(reply if type(reply) is int else kept.add(reply))
         except StaleDryRun:  # the command has been undone, and a client session has not used its number
             break
     if changes.slice_is_over():

@@ -129,6 +129,7 @@ class Budget:
     """Those that count towards `MAX_LAYOUT_STEPS`. `_earlier_steps` includes them at once."""
     _earlier_steps = 0
     _earlier_bytes = 0
+    _earlier_visited_bytes = 0
     _late = 0
     """Steps spent on reading after none were left."""
     _held_bytes = 0
@@ -158,6 +159,11 @@ class Budget:
         return self.total_steps + (self._earlier_bytes + self._held_bytes + self._answered_bytes >> _MEMORY_SHIFT)
 
     @property
+    def handled_bytes(self) -> int:
+        """The bytes that the entry's finished commands have visited, rewritten or returned."""
+        return self._earlier_bytes + self._earlier_visited_bytes
+
+    @property
     def is_exhausted(self) -> bool:
         """Whether the command has no steps left, so that `check_read` may refuse."""
         return self.steps > self._max_steps
@@ -167,6 +173,7 @@ class Budget:
         if self.steps or self.worked or self._held_bytes or self._answered_bytes or self._layout_steps or self._refused:
             self._earlier_steps += self.steps + self.worked
             self._earlier_bytes += self._held_bytes + self._answered_bytes
+            self._earlier_visited_bytes += self._visited_bytes
             self.steps = self.worked = self._late = self._held_bytes = self._answered_bytes = self._visited_bytes = 0
             self._layout_steps, self._refused = 0, False
             self._held.clear()

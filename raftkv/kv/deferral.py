@@ -7,7 +7,10 @@ submits it again under a new number (`router.replicated.resubmission`).
 
 * **Order.** After a session's command is deferred, so are all its later ones, until a session batch arrives whose floor
   shows that the node has seen every deferral (`SessionChanges.must_defer`).
-* **Progress.** Each session may add a small share to a full entry, so its first command always runs.
+* **Progress.** Each session may add a small share to a full entry, so its first command runs. From version 10 that
+  ends once the entry has handled `MAX_SHARED_BYTES`, or its memory would grow with the number of nodes.
+* **Replies.** From version 10, a command is also deferred once its node has yet to acknowledge a certain size of replies
+  (`kv.sessions.Limits`). So a node never gets more than that and one reply, before it can hold back its further writes.
 * Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and
   `RAFTKV.ACK leader` acknowledges them before they are applied.
 
@@ -30,6 +33,9 @@ from raftkv.kv.replies import Failure, Reply
 
 ENTRY_LOAD: Final = 300_000
 """The load, in steps, that fills an entry. A machine rule."""
+
+MAX_SHARED_BYTES: Final = 128 << 20
+"""The bytes that an entry may have visited, rewritten or returned, and still give each session its share."""
 
 _SHARES: Final = 16
 """A session's share of a full entry is this fraction of it."""
@@ -89,5 +95,8 @@ class EntryCapacity:
             self._on_command()
         if self._full_load is None:
             return True
-        load = self._changes.load
-        return load < self._full_load or load - self._start <= self._full_load // _SHARES or is_unconditional(command)
+        changes = self._changes
+        if (load := changes.load) < self._full_load or is_unconditional(command):
+            return True
+        has_shares = not changes.rules.bounds_memory or changes.budget.handled_bytes <= MAX_SHARED_BYTES
+        return has_shares and load - self._start <= self._full_load // _SHARES

@@ -251,6 +251,13 @@ class Keyspace(Values):
         """Like `elements`, for only one `part` of a range that has `count` rows."""
         return map(itemgetter(part), self.elements(start, end))
 
+    def collects_nothing(self) -> None:
+        """Declare that this read keeps no element that it visits, except those that pass through `collected`."""
+
+    def collected(self, items: Iterator[bytes]) -> Iterator[bytes]:
+        """Iterate over `items`, which the read keeps in memory (`kv.background_keyspace`)."""
+        return items
+
     def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over the `ORDERED` rows with start <= name < end. The caller bounds or counts its visits."""
         return self._rows.scan(start, end)

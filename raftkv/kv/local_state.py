@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import sys
+
 from msgspec import Struct
 
 from raftkv.kv.access_log import Access, Authors
+from raftkv.kv.kept_replies import ReplyRoom
 
 
 class LocalState(Struct):
-    """One node's setting and counters. None of them affects a row or a reply.
+    """One node's settings and counters. None of them affects a row.
 
     Attributes:
         notification_flags: the canonical `notify-keyspace-events`, unless CONFIG SET has stored other flags.
@@ -19,6 +22,8 @@ class LocalState(Struct):
         last_accesses: the keys that the last entry has changed and read.
         last_flushed: whether it has flushed a database, and swapped none.
         authors: the commands in flight that get accesses of their own. Worker threads read it, so it is only replaced.
+        reply_room: limits the long replies that an entry keeps. Worker threads call it. Replaying a log keeps none.
+        max_read_bytes: the memory that the elements of one background read may take.
     """
 
     notification_flags: str = ""
@@ -29,3 +34,5 @@ class LocalState(Struct):
     last_accesses: list[Access] = []
     last_flushed: bool = False
     authors: Authors = {}
+    reply_room: ReplyRoom = lambda session: 0
+    max_read_bytes: int = sys.maxsize

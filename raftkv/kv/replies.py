@@ -24,9 +24,9 @@ distinguish become an array that starts with a tag: 1 `Simple`, 2 `Failure`, 3 l
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import chain
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import msgspec
 from msgspec import Struct
@@ -139,6 +139,31 @@ def reply_bytes(reply: Reply) -> int:
         return 8 + sum(reply_bytes(one) + reply_bytes(other) + 4 for one, other in reply.pairs)
     return 64 if isinstance(reply, (Simple, Failure)) else 9
 
+
+def data_bytes(reply: Reply) -> int:
+    """Return the bytes of the strings in `reply`, plus one for each value nested in it. A machine rule.
+
+    Its encoding is never shorter. A status or an error counts only if it is long, as that of a script may be.
+    """
+    if type(reply) is bytes:
+        return len(reply)
+    values: Collection[Any]
+    if type(reply) is list:
+        values = reply
+    elif type(reply) is dict:
+        values = [*reply, *reply.values()]
+    elif type(reply) is SetReply:
+        values = reply.members
+    elif type(reply) is Pairs or type(reply) is Named:
+        values = [*chain.from_iterable(reply.pairs)]
+    else:
+        size = len(reply.text) if type(reply) is Simple else len(reply.message) if type(reply) is Failure else 0
+        return size if size > _LONG_TEXT else 0
+    sizes = map(len, values) if {*map(type, values)} == {bytes} else map(data_bytes, values)
+    return len(values) + sum(sizes)
+
+
+_LONG_TEXT = 1024
 
 _ARRAY = 3
 _MAP = 4

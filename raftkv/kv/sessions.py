@@ -10,6 +10,8 @@ Invariants:
 * When the table is full, the least recently used session is evicted. A batch never ages out a session that it uses.
 * When replies take too much space, they are dropped before their session is. Duplicates are then still detected, and
   get the reply `FORGOTTEN`.
+* From version 10, a node's session knows the size of the replies that the node has not acknowledged, stored or not.
+  `kv.deferral` limits it.
 
 Sessions age by their own *session clock*. The log clock jumps by the downtime when a cluster restarts. If that jump
 expired a session between a command and its retry, the retry would reopen the session and apply twice. So the session
@@ -22,18 +24,19 @@ This module only counts commands; it never decodes them.
 from __future__ import annotations
 
 import struct
+import sys
 from collections import OrderedDict
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import chain, groupby
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from raftkv.errors import ProtocolError, StateDamaged
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.encoding import NODE_SESSIONS, SessionRows, replies_key, session_key
-from raftkv.kv.replies import OK, Failure, Reply, decode_replies, encode_replies
+from raftkv.kv.replies import OK, Failure, Reply, data_bytes, decode_replies, encode_replies
 from raftkv.kv.store import Rows, Writes
 
 SESSION_BYTES: Final = 16
@@ -44,8 +47,14 @@ Problem = Literal["gap", "unknown_session", "malformed"]
 FORGOTTEN: Final = Failure("UNCERTAIN", "this command was applied before; its reply is no longer kept")
 """The reply to a duplicate command whose original reply is no longer stored."""
 
+DROPPED: Final = Failure(
+    "UNCERTAIN", "the command was applied, but its reply was dropped, because unread replies exceed max_output_bytes"
+)
+"""Stands for a long reply that a node has not kept (`kv.kept_replies`). It is never stored."""
+
 _ROW = struct.Struct(">QQQ")
 _DEFERRED_ROW = struct.Struct(">QQQQ")
+_LONG_REPLIES_ROW = struct.Struct(">QQQQQQ")
 
 _ONE_OK: Final = encode_replies([OK])
 
@@ -70,6 +79,9 @@ class Limits(Struct, frozen=True, kw_only=True):
     table_bytes: int = 256 << 20
     """If all stored replies exceed this, the least recently used sessions lose theirs until half of it is left."""
     aged_per_batch: int = 64
+    unacknowledged_bytes: int = 8 << 20
+    """Once a node has yet to acknowledge this much of its replies, its commands are deferred. It must be below
+    `session_bytes`."""
 
 
 LIMITS: Final = Limits()
@@ -85,6 +97,8 @@ class Session(Struct, frozen=True):
         reply_rows: (first sequence number, count, bytes) for each row of stored replies, in order.
         size: the total bytes of stored replies.
         deferred: the last deferred command (`kv.deferral`) while that is above `floor`, otherwise 0.
+        long_last: likewise, the last command of a session batch whose replies were too long to be stored.
+        long_bytes: the `data_bytes` of the replies of such batches, since `long_last` was last 0.
     """
 
     last: int
@@ -93,6 +107,8 @@ class Session(Struct, frozen=True):
     reply_rows: tuple[tuple[int, int, int], ...] = ()
     size: int = 0
     deferred: int = 0
+    long_last: int = 0
+    long_bytes: int = 0
 
 
 class Sessions:
@@ -112,15 +128,17 @@ class Sessions:
             first = int.from_bytes(name[1 + SESSION_BYTES :], "big")
             reply_rows.setdefault(name[1 : 1 + SESSION_BYTES], []).append((first, _decode_count(row), len(row)))
         for name, row in rows.scan(where.sessions, where.sessions_end):
-            if len(row) not in (_ROW.size, _DEFERRED_ROW.size) or len(name) != 1 + SESSION_BYTES:
+            if (
+                len(row) not in (_ROW.size, _DEFERRED_ROW.size, _LONG_REPLIES_ROW.size)
+                or len(name) != 1 + SESSION_BYTES
+            ):
                 raise StateDamaged(
                     f"session {name.hex()} in the state is corrupt; restart the node to fetch the state from a peer"
                 )
-            last, floor, used_ms = _ROW.unpack_from(row)
-            deferred = int.from_bytes(row[_ROW.size :])
+            last, floor, used_ms, *rest = _LONG_REPLIES_ROW.unpack(row.ljust(_LONG_REPLIES_ROW.size, b"\0"))
             kept = tuple(reply_rows.get(name[1:], ()))
             found.append(
-                (used_ms, name[1:], Session(last, floor, used_ms, kept, sum(size for _, _, size in kept), deferred))
+                (used_ms, name[1:], Session(last, floor, used_ms, kept, sum(size for _, _, size in kept), *rest))
             )
         found.sort(key=lambda item: item[:2])
         self.table: OrderedDict[bytes, Session] = OrderedDict((name, session) for _, name, session in found)
@@ -160,6 +178,8 @@ class SessionChanges(Struct, dict=True):
     """The session clock for this batch."""
     _forgotten: Failure = FORGOTTEN
     """The reply to store in place of one that is too large."""
+    _limits_replies: bool = False
+    """Whether `Limits.unacknowledged_bytes` applies."""
     rows: Writes = {}
     _changed: dict[bytes, Session | None] = {}
     """Sessions that this batch used, and None for those that it evicted."""
@@ -186,6 +206,20 @@ class SessionChanges(Struct, dict=True):
         session = self._find(batch.session)
         return session is not None and batch.floor < session.deferred
 
+    def reply_room(self, batch: SessionBatch) -> int:
+        """Return the `data_bytes` of new replies to `batch` at which its further commands are deferred."""
+        if not self._limits_replies:
+            return sys.maxsize
+        room = self._sessions.limits.unacknowledged_bytes
+        if (session := self._find(batch.session)) is not None:
+            floor = max(session.floor, batch.floor)
+            for start, count, size in session.reply_rows:
+                if start + count - 1 > floor:
+                    room -= size
+            if session.long_last > floor:
+                room -= session.long_bytes
+        return room
+
     def kept(self, session: bytes, first: int, count: int) -> list[Reply]:
         """Return the stored replies to `count` commands starting at `first`, with FORGOTTEN for those no
         longer stored."""
@@ -200,10 +234,12 @@ class SessionChanges(Struct, dict=True):
                     replies[low - first : high - first] = stored[low - start : high - start]
         return replies
 
-    def applied(self, batch: SessionBatch, first: int, replies: list[Reply], *, deferred: bool = False) -> None:
+    def applied(
+        self, batch: SessionBatch, first: int, replies: list[Reply], replies_bytes: int, *, deferred: bool = False
+    ) -> None:
         """Record `replies`, which may be empty, for the commands of `batch` from sequence number `first` on.
 
-        `deferred` says that the last of them was deferred.
+        `replies_bytes` are their `data_bytes`, before any was `DROPPED`. `deferred` says that the last was deferred.
         """
         before = self._find(batch.session)
         if before is None:
@@ -214,7 +250,8 @@ class SessionChanges(Struct, dict=True):
         floor = min(max(before.floor, batch.floor), last)
         kept, size = list(before.reply_rows), before.size
         if replies:
-            row = self.rows[replies_key(batch.session, first, where)] = _encode(replies, limits, self._forgotten)
+            row = _encode(replies, replies_bytes, limits, self._forgotten)
+            self.rows[replies_key(batch.session, first, where)] = row
             kept.append((first, len(replies), len(row)))
             size += len(row)
         while kept and (
@@ -225,9 +262,12 @@ class SessionChanges(Struct, dict=True):
             self.rows[replies_key(batch.session, start, where)] = None
         self._more_bytes += size - before.size
         last_deferred = last if deferred else before.deferred
+        last_deferred = last_deferred if last_deferred > floor else 0
+        long_last, long_bytes = (before.long_last, before.long_bytes) if before.long_last > floor else (0, 0)
+        if replies_bytes > limits.replies_bytes and self._limits_replies:
+            long_last, long_bytes = last, long_bytes + replies_bytes
         self._keep(
-            batch.session,
-            Session(last, floor, self._clock_ms, tuple(kept), size, last_deferred if last_deferred > floor else 0),
+            batch.session, Session(last, floor, self._clock_ms, tuple(kept), size, last_deferred, long_last, long_bytes)
         )
         if self._sessions.size + self._more_bytes > limits.table_bytes:
             self._drop_replies(limits.table_bytes >> 1)
@@ -245,7 +285,10 @@ class SessionChanges(Struct, dict=True):
     def _keep(self, name: bytes, session: Session) -> None:
         self._changed[name] = session
         fields = (session.last, session.floor, session.used_ms)
-        row = _DEFERRED_ROW.pack(*fields, session.deferred) if session.deferred else _ROW.pack(*fields)
+        if session.long_last:
+            row = _LONG_REPLIES_ROW.pack(*fields, session.deferred, session.long_last, session.long_bytes)
+        else:
+            row = _DEFERRED_ROW.pack(*fields, session.deferred) if session.deferred else _ROW.pack(*fields)
         self.rows[session_key(name, self._sessions.where)] = row
 
     def evict_expired(self) -> None:
@@ -291,7 +334,7 @@ class SessionChanges(Struct, dict=True):
             session = self._find(name)
             if session is not None and session.reply_rows:
                 self._delete_replies(name, session)
-                emptied = Session(session.last, session.floor, session.used_ms, deferred=session.deferred)
+                emptied = structs.replace(session, reply_rows=(), size=0)
                 if name in self._changed:
                     self._changed[name] = emptied
                 else:
@@ -332,19 +375,21 @@ class SessionChanges(Struct, dict=True):
         self._more -= 1
 
 
-def _encode(replies: list[Reply], limits: Limits, forgotten: Failure) -> bytes:
+def _encode(replies: list[Reply], replies_bytes: int, limits: Limits, forgotten: Failure) -> bytes:
     """Encode a count and the replies. A single reply stands for all if all are OK (the common case), or if none can be
-    stored."""
+    stored. What is known to be too long is not encoded, because that would copy it."""
     count = len(replies).to_bytes(4, "big")
     if replies.count(OK) == len(replies):
         return count + _ONE_OK
-    data = encode_replies(replies)
-    if len(data) > limits.replies_bytes:
-        replies = [reply if len(encode_replies([reply])) <= limits.reply_bytes else forgotten for reply in replies]
-        data = encode_replies(replies)
+    if replies_bytes > limits.replies_bytes or len(data := encode_replies(replies)) > limits.replies_bytes:
+        data = encode_replies([reply if _fits(reply, limits.reply_bytes) else forgotten for reply in replies])
         if len(data) > limits.session_bytes:
             data = encode_replies([forgotten])
     return count + data
+
+
+def _fits(reply: Reply, size: int) -> bool:
+    return reply is not DROPPED and data_bytes(reply) <= size and len(encode_replies([reply])) <= size
 
 
 def _decode_count(row: bytes) -> int:

@@ -32,6 +32,7 @@ from raftkv.kv import digest as digests
 from raftkv.kv import index_sweep, overwrite_filter, rank_migration
 from raftkv.kv.access_log import Access, AccessLog, Author, inferred_accesses, unattributed
 from raftkv.kv.answer_cache import AnswerCache
+from raftkv.kv.background_keyspace import BackgroundKeyspace
 from raftkv.kv.batch import (
     FORMAT_VERSION,
     NO_OFFSETS,
@@ -75,13 +76,14 @@ from raftkv.kv.execute import INTERNAL_ERROR
 from raftkv.kv.expiry import delete_due, first_due_ms
 from raftkv.kv.founding import founding_id
 from raftkv.kv.get_runs import read_strings
+from raftkv.kv.kept_replies import KeptReplies
 from raftkv.kv.keyspace import BUCKET_ROWS, MAX_INLINE_ELEMENTS, ROW_STEPS, STEPS_PER_SLICE, Changes, Keyspace, Observer
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.notifications.flags import FLAGS_ROW
 from raftkv.kv.notifications.recorder import Message, Recorder
 from raftkv.kv.overwrite_filter import OverwriteFilter
-from raftkv.kv.replies import CommandError, Reply, fail
+from raftkv.kv.replies import CommandError, Reply
 from raftkv.kv.scripts import effects, replay
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.sessions import (
@@ -97,7 +99,7 @@ from raftkv.kv.shards.ownership import OwnedRead, ShardedChanges, serves
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, decode_state
 from raftkv.kv.shards.steps import Open, Step
 from raftkv.kv.shards.transition import apply_step
-from raftkv.kv.store import Part, Ranges, Rows, Store, View, Writes, column
+from raftkv.kv.store import Ranges, Rows, Store, View, Writes
 from raftkv.kv.types import hash_set, rank_index
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.kv.types.zset_bounds_cache import Bounds, BoundsCache
@@ -155,10 +157,6 @@ MAX_INLINE_STEPS: Final = 5_000
 more is restarted in a second slice, which may run in a worker thread. This affects scheduling only, never the result.
 """
 
-MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
-"""Steps that a background read may take: a minute or two. Elements count only where their number is
-known in advance."""
-
 _LARGE_ENTRY_BYTES: Final = 4 << 20
 """Copying the values of a larger entry into the store's batch takes too long for the event loop."""
 
@@ -191,6 +189,7 @@ class _Entry(Struct, eq=False):
     capacity: EntryCapacity
     sessions: SessionChanges
     clients: SessionChanges
+    replies: KeptReplies
     deleted_expired: bool = False
     command_bytes: int = 0
     known_accesses: list[Access] | None = None
@@ -580,7 +579,8 @@ class KvMachine:
             rank_index.settle_all(changes)
         if dry_run is None:
             return (yield from self._finish(entry, results))
-        wanted = carries_effects and not self._is_observed  # the other nodes are likely to be observed too
+        wanted = bool(carries_effects) and not self._is_observed  # the other nodes are likely to be observed too
+        wanted = wanted and entry.replies.entry_bytes <= dry_run.effects_room  # so that none was dropped
         if wanted and (found := effects.encode_effects(changes, results, dry_run.messages, dry_run.effects_room)):
             dry_run.effects = effects.with_hash(found, entry.before.digest, term, batch)
         return Applied(results)
@@ -683,11 +683,14 @@ class KvMachine:
             changes, self._entry_load if rules.defers_commands else None, dry_run.begin_command if dry_run else None
         )
         forgotten = FORGOTTEN if rules.has_current_errors else rules.error(FORGOTTEN)
-        sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten)
+        sessions = SessionChanges(self._sessions, self._store, sessions_ms, forgotten, rules.bounds_memory)
         clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
         if dry_run is None and self._is_observed:
             changes.observer = self._observer()
-        return _Entry(index, clock_ms, sessions_ms, offsets, before, changes, scripts, capacity, sessions, clients)
+        replies = KeptReplies(self._sessions.limits, self.local.reply_room if dry_run is None else effects.reply_room)
+        return _Entry(
+            index, clock_ms, sessions_ms, offsets, before, changes, scripts, capacity, sessions, clients, replies
+        )
 
     def _pay_debt(self, entry: _Entry) -> Generator[ApplyPhase]:
         """Run the work that is due, with limits that are higher by the debt of the previous entry."""
@@ -901,35 +904,6 @@ class _InlineReadKeys(MeteredKeyspace):
         return super().elements(start, end, backwards=backwards) if start < end else iter(())
 
 
-class _BackgroundReadKeys(MeteredKeyspace):
-    """The keyspace of a background read.
-
-    Its limit is generous but finite. Background threads are few, and combining a large set with itself 1,000 times
-    would occupy one for an hour.
-    """
-
-    is_in_background = True
-
-    def __init__(self, view: MachineView, rows: Rows, clock_ms: int, now_ms: int) -> None:
-        super().__init__(rows, clock_ms, now_ms)
-        self.select(0)
-        self._view = view
-        self.offset_ms = view.offset_ms
-        self._steps_left = MAX_BACKGROUND_READ_STEPS
-
-    def column(self, start: bytes, end: bytes, count: int, part: Part) -> Iterator[bytes]:
-        scanned = super().column(start, end, count, part)  # charges for the seek
-        return column(self._rows, start, end, count, part) or scanned
-
-    def spend(self, steps: int) -> None:
-        self.expect(steps)
-        self._steps_left -= steps
-
-    def expect(self, count: int) -> None:
-        if self._steps_left < count or self._view.cancelled:
-            fail(f"the read exceeds the work limit of {MAX_BACKGROUND_READ_STEPS} steps; request less data")
-
-
 class MachineView:
     """A snapshot of the state, for one slow read. `faults` and `local` are shared with the machine."""
 
@@ -951,7 +925,8 @@ class MachineView:
         if self.shards is not None:
             command = OwnedRead(cast("Read", command), self.shards, self.has_foreign_keys)
         try:
-            keys = _BackgroundReadKeys(self, self._rows, self._clock_ms, now_ms)
+            keys = BackgroundKeyspace(self, self._rows, self._clock_ms, now_ms, self._local.max_read_bytes)
+            keys.offset_ms = self.offset_ms
             return _counted(_read(command, keys, self._faults), keys, self._local)
         finally:
             self.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from raftkv.kv.replies import Failure, Reply
 from raftkv.raft.types import Index
@@ -37,6 +37,8 @@ class WriteRun(Struct, eq=False):
     sheddable: bool = False
     """Whether the writes are in a client session or under RAFTKV.ACK leader, as raftkv's clients send them. Those
     retry, and have a timeout of their own, so a definite error serves them better than a long wait."""
+    returns_values: bool = False
+    """Whether a reply may carry stored values, so that the writes wait while the reply budget is exhausted."""
     extra_ms: int = 0
     """How much longer than the request timeout the writes may take, because of their size or their scripts."""
     logged: bool = False
@@ -49,7 +51,7 @@ class WriteRun(Struct, eq=False):
 
     def split(self, count: int) -> WriteRun:
         """Remove the first `count` writes, and return them as a run of their own."""
-        head = WriteRun(self.target, self.ticket, count, self.deadline_ms, self.sender, self.sheddable, self.extra_ms)
+        head = structs.replace(self, count=count, logged=False)
         self.ticket += count
         self.count -= count
         return head

@@ -26,7 +26,6 @@ The worker::
     fenced.py     its wait for the instance that has taken over its node
     pool.py       starts, replaces and ends its child processes
     guard.py      a process that kills the programs that they leave behind
-    resources.py  the CPUs and the memory of a process
     attempt.py    the messages between the supervisor and a child
     link.py       the supervisor's calls to the cluster, on background threads
     children.py   the supervisor's side of a child process

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.kv import cost_limits, state_machine
+from raftkv.kv import background_keyspace, cost_limits
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.cost_limits import TooSlowForLoop
 from raftkv.kv.encoding import SET
@@ -251,7 +251,7 @@ def test_a_long_string_is_read_once(monkeypatch: pytest.MonkeyPatch, text: str) 
 @pytest.mark.long
 def test_a_long_read_ends(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     """Also one that names a large set again and again: others wait for its thread."""
-    monkeypatch.setattr(state_machine, "MAX_BACKGROUND_READ_STEPS", 20_000)
+    monkeypatch.setattr(background_keyspace, "MAX_BACKGROUND_READ_STEPS", 20_000)
     driver = large(3000)
     assert driver.run(text).message.startswith("the read exceeds the work limit of ")
     assert isinstance(driver.run("sinter s t"), SetReply)

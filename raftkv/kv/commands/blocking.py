@@ -57,6 +57,8 @@ class Blocking(Write, frozen=True, array_like=True, gc=False):
     """Whether the command leaves what it reads for other clients."""
     any_replica: ClassVar[bool] = False
     """Whether `as_read` is correct on a replica that lags, whatever consistency the connection asks for."""
+    returns_values: ClassVar[bool] = True
+    """Whether its reply may be long, so that an attempt waits while the node has too many unread replies."""
 
     timeout_ms: Annotated[int, Meta(ge=0, le=INT64_MAX)]
     waiting: bool

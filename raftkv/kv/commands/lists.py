@@ -544,6 +544,8 @@ class ListFind(Read, frozen=True, array_like=True, gc=False, tag=91):
     most: _Count = 0
 
     def read(self, keys: Keyspace) -> Reply:
+        if self.count is None:
+            keys.collects_nothing()
         found: list[Reply] = []
         for index in self._matches(keys):
             found.append(index)

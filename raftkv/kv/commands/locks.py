@@ -119,6 +119,8 @@ class LockGranted(Read, frozen=True, array_like=True, gc=False):
 class WaitForLock(LocalWait, frozen=True, array_like=True, gc=False, tag=324):
     """RAFTKV.LOCK.WAIT."""
 
+    returns_values: ClassVar[bool] = False
+
     name: Name
     token: Natural
 
@@ -146,6 +148,8 @@ class HolderChanged(Read, frozen=True, array_like=True, gc=False):
 
 class ObserveLock(LocalWait, frozen=True, array_like=True, gc=False, tag=325):
     """RAFTKV.LOCK.OBSERVE."""
+
+    returns_values: ClassVar[bool] = False
 
     name: Name
     cursor: Natural

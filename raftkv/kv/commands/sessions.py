@@ -34,7 +34,7 @@ from raftkv.kv.command import Command, Kind, Spec, Trait, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import NO_KEYS, build_spec
 from raftkv.kv.keyspace import Changes
-from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, fail
+from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, data_bytes, fail
 from raftkv.kv.sessions import FORGOTTEN, SESSION_BYTES, SessionChanges
 
 _MAY_QUOTE_PASSWORD: Final = re.compile(
@@ -108,7 +108,7 @@ class Once(SessionCommand, frozen=True, array_like=True, gc=False, tag=191):
             reply = execute(self.command) if self.refusal is None else self.refusal
             is_refused = type(reply) is Failure and reply.code == "CLUSTERDOWN"  # only a suspended group logs this
             if not (is_refused or self.leaves_free(reply)):
-                sessions.applied(batch, self.sequence, [reply])
+                sessions.applied(batch, self.sequence, [reply], data_bytes(reply))
             return reply
         if duplicates != 1:
             return GAP

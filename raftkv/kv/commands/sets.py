@@ -383,7 +383,9 @@ class CombineSets(Read, frozen=True, array_like=True, gc=False, tag=119):
     keys: Annotated[tuple[bytes, ...], Meta(min_length=1)]
 
     def read(self, keys: Keyspace) -> Reply:
-        return SetReply([*ordered(keys, list(_all_combined(keys, self.operation, self.keys)))])
+        keys.collects_nothing()
+        found = keys.collected(_all_combined(keys, self.operation, self.keys))
+        return SetReply([*ordered(keys, list(found))])
 
 
 class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=120):
@@ -393,6 +395,7 @@ class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=120):
     limit: Annotated[int, Meta(ge=0, le=INT64_MAX)]
 
     def read(self, keys: Keyspace) -> Reply:
+        keys.collects_nothing()
         found = _combined(keys, _INTERSECTION, _sets(keys, self.keys))
         return sum(1 for _ in islice(found, self.limit or None))
 

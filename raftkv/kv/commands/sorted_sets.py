@@ -625,6 +625,7 @@ class CountRange(Read, frozen=True, array_like=True, gc=False, tag=145):
     span: ByScore | ByMember
 
     def read(self, keys: Keyspace) -> Reply:
+        keys.collects_nothing()
         found = sorted_set(keys, self.key)
         return 0 if found is None else count_range(keys, found, self.span)
 
@@ -989,6 +990,7 @@ class CountIntersection(Read, frozen=True, array_like=True, gc=False, tag=148):
     limit: Annotated[int, Meta(ge=0, le=INT64_MAX)] = 0
 
     def read(self, keys: Keyspace) -> Reply:
+        keys.collects_nothing()
         count = 0
         for _ in intersection(keys, find_sources(keys, self.keys)):
             count += 1

@@ -37,9 +37,12 @@ from raftkv.kv.commands.sessions import SessionCommand
 from raftkv.kv.commands.table import decode_applied
 from raftkv.kv.deferral import count_applied
 from raftkv.kv.keyspace import Changes
-from raftkv.kv.replies import Reply, decode_replies, encode_replies
+from raftkv.kv.replies import Reply, data_bytes, decode_replies, encode_replies
 from raftkv.kv.sessions import SessionBatchReplies, SessionChanges
 from raftkv.kv.types.zset_bounds_cache import Bounds
+
+MAX_EFFECT_BYTES: Final = 16 << 20
+"""Decoding larger effects would hold the GIL for so long that heartbeats are late."""
 
 _HASH_BYTES: Final = 16
 
@@ -72,6 +75,11 @@ class Effects(Struct, frozen=True, array_like=True):
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Effects).decode
+
+
+def reply_room(session: bytes) -> int:
+    """The `ReplyRoom` of a dry run, which needs replies only for its effects."""
+    return MAX_EFFECT_BYTES
 
 
 def encode_effects(
@@ -154,4 +162,5 @@ def take_replies(
     for command, reply in zip(commands[duplicates:], new[:applied], strict=False):
         if isinstance(command, SessionCommand):
             command.apply_in(clients, lambda encoded, reply=reply: reply)  # type: ignore[misc]  # called at once
-    sessions.applied(session_batch, session_batch.first + duplicates, new, deferred=applied < len(new))
+    first = session_batch.first + duplicates
+    sessions.applied(session_batch, first, new, sum(map(data_bytes, new)), deferred=applied < len(new))

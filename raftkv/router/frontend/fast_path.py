@@ -15,6 +15,7 @@ from typing import Final
 from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.command import Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
+from raftkv.kv.commands.strings import Set
 from raftkv.kv.commands.table import fits, needed_version, parse_as, parse_in
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.requests import for_user
@@ -24,6 +25,7 @@ from raftkv.router.frontend.pipeline_batching import SIMPLE_COMMANDS
 from raftkv.router.interfaces import ReplicaInterface, RouterSettings, SingleRequest
 from raftkv.router.overload.control import OverloadControl
 from raftkv.router.overload.limits import ARGUMENT_BYTES, COMMAND_COST
+from raftkv.router.overload.reply_window import returns_values
 from raftkv.router.replicated.read_run import ReadRun
 from raftkv.router.replicated.reads import ReadScheduler
 from raftkv.router.replicated.session import WriteSession
@@ -129,7 +131,10 @@ class FastPath:
                 commands.append(command)
                 sizes.append(size)
                 sheddable = type(command) is Once
-                runs.append(WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id, sheddable))
+                returns = type(command) is not Set and returns_values(request)
+                runs.append(
+                    WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id, sheddable, returns)
+                )
             else:
                 reads = ReadRun(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
                 latest_reads[connection] = reads

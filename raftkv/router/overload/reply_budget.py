@@ -7,6 +7,8 @@ level      held                    effect
 =========  ======================  ==================================================================================
 tight      the budget              A read with a long reply is undone, and waits (`replicated.read_execution`).
 exhausted  twice the budget        Writes that return stored values wait too. Only they can get this far.
+overrun    four times the budget   Their long replies are dropped. Only below machine version 10, whose log does not
+                                   limit the replies to the writes that are in it already (`kv.deferral`).
 =========  ======================  ==================================================================================
 
 While anything waits, the server is quicker to disconnect a client that holds part of the budget and reads nothing.
@@ -20,7 +22,14 @@ from __future__ import annotations
 from typing import Protocol
 
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
-from raftkv.router.overload.limits import ARGUMENT_BYTES, REPLY_PARTS, REPLY_RESERVE_FACTOR, SHORT_BYTES
+from raftkv.router.overload.limits import (
+    ARGUMENT_BYTES,
+    ENTRY_REPLY_BYTES,
+    OVERRUN_FACTOR,
+    REPLY_PARTS,
+    REPLY_RESERVE_FACTOR,
+    SHORT_BYTES,
+)
 
 
 class Writer(Protocol):
@@ -65,6 +74,10 @@ class ReplyBudget:
             self._held[connection_id] = size
             self._add(size - before)
 
+    def withhold(self, size: int) -> None:
+        """Charge for a long reply that has not reached the server yet. A negative `size` ends the charge."""
+        self._add(size)
+
     def hold_in_reserve(self, connection_id: int, size: int) -> None:
         """Charge the reserve, and no longer the budget, for what a client has unread now."""
         self.release(connection_id)
@@ -99,6 +112,11 @@ class ReplyBudget:
     def short_bytes(self) -> int:
         """The longest reply that need not wait: a share of what is left before the budget is exhausted."""
         return max((2 * self._max_bytes - self._held_bytes) // REPLY_PARTS, SHORT_BYTES)
+
+    @property
+    def entry_room_bytes(self) -> int:
+        """The replies that one entry below machine version 10 may add."""
+        return ENTRY_REPLY_BYTES if self._held_bytes < OVERRUN_FACTOR * self._max_bytes else 0
 
     def resume_writer(self) -> bool:
         """Let the oldest waiting write go on, once the reply to the previous one has been counted.

@@ -12,7 +12,7 @@ none waits for the whole of another's pipeline.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from itertools import accumulate, takewhile
 from typing import Final
 
@@ -65,15 +65,19 @@ class Resubmission:
         """Prepare the queue, in place, for the next session batch. Nothing is in flight."""
         sender, self._expensive_sender = self._expensive_sender, None
         self._returned.clear()
-        if sender is None:
-            return
-        ends = accumulate(run.count for run in runs)
-        parts = [
-            (run, commands[end - run.count : end], sizes[end - run.count : end])
-            for run, end in zip(runs, ends, strict=True)
-        ]
-        parts.sort(key=lambda part: part[0].sender == sender)  # stable, so each connection keeps its order
-        runs.clear()
-        runs.extend(run for run, _, _ in parts)
-        commands[:] = [command for _, some, _ in parts for command in some]
-        sizes[:] = [size for _, _, some in parts for size in some]
+        if sender is not None:
+            move_to_back({run for run in runs if run.sender == sender}, runs, commands, sizes)
+
+
+def move_to_back(moved: Container[WriteRun], runs: deque[WriteRun], commands: list[Command], sizes: list[int]) -> None:
+    """Put the `moved` runs of a queue after the others, in place. Both kinds keep their order."""
+    ends = accumulate(run.count for run in runs)
+    parts = [
+        (run, commands[end - run.count : end], sizes[end - run.count : end])
+        for run, end in zip(runs, ends, strict=True)
+    ]
+    parts.sort(key=lambda part: part[0] in moved)
+    runs.clear()
+    runs.extend(run for run, _, _ in parts)
+    commands[:] = [command for _, some, _ in parts for command in some]
+    sizes[:] = [size for _, _, some in parts for size in some]

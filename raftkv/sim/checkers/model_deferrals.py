@@ -10,8 +10,11 @@ from __future__ import annotations
 
 import random
 
-from raftkv.kv.deferral import count_applied
+from msgspec.structs import replace
+
+from raftkv.kv.deferral import ENTRY_LOAD, count_applied
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.sessions import LIMITS, Limits
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types.chunked_string import Chunking
 from raftkv.sim.checkers.ranks import TINY_BUCKET_ROWS
@@ -25,12 +28,23 @@ def lacked_space(reply: Reply) -> bool:
     return isinstance(reply, Failure) and reply.code == "ERR" and reply.message.endswith(endings)
 
 
+def session_limits(entry_load: int) -> Limits:
+    """Return the limits of a cluster whose entries are full at `entry_load`. Its replies are limited in proportion."""
+    return replace(LIMITS, unacknowledged_bytes=LIMITS.unacknowledged_bytes * entry_load // ENTRY_LOAD)
+
+
 class Deferrals:
     """Follows the committed log of a cluster whose entries are full at `entry_load`."""
 
     def __init__(self, entry_load: int, chunking: Chunking) -> None:
         store = ModelStore(SimDisk(random.Random(0)), "deferrals")
-        self._machine = KvMachine(store, entry_load=entry_load, bucket_rows=TINY_BUCKET_ROWS, chunking=chunking)
+        self._machine = KvMachine(
+            store,
+            limits=session_limits(entry_load),
+            entry_load=entry_load,
+            bucket_rows=TINY_BUCKET_ROWS,
+            chunking=chunking,
+        )
         self.without_space: set[tuple[bytes, int]] = set()
         """The sessions and sequence numbers of the last batch's scripts and transactions that lacked space."""
 

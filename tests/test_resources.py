@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from raftkv.tasks.resources import usable_cpus
+from raftkv.resources import usable_cpus
 
 
 @pytest.mark.parametrize(
