@@ -8,14 +8,15 @@ from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from typing import Any
 
+from raftkv.client import outside_writes
 from raftkv.client.base import BaseClient
-from raftkv.client.command import AnyCommand, Key, encode
+from raftkv.client.command import AnyCommand, Key, Kind, encode
 from raftkv.client.connection import BaseConnection
 from raftkv.client.item_queues import Contender
 from raftkv.client.operation import operation, result_of
 from raftkv.client.pipeline import AtomicQueue, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.transaction import Attempt, TransactionFlow
-from raftkv.errors import Unavailable, WatchFailed
+from raftkv.errors import RaftkvError, Unavailable, WatchFailed
 
 
 class _NoLock(nullcontext[None]):
@@ -39,6 +40,7 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         super().__init__()
         self._client = client
         self._watch = tuple(map(encode, watch))
+        self._read_keys.update(self._watch)
         self._pool = client._pool_for(self._watch)
         self._timeout_s = client._seconds(timeout)
         self._end_s = end_s
@@ -47,7 +49,6 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         self._epoch = 0
         self._has_begun = False
         """Whether it has taken a step."""
-        self._is_in_block = False
         self._contender: Contender | None = None
         """In `transact`, the call's place in the item queues."""
         self._final_commands: list[AnyCommand] = []
@@ -63,7 +64,7 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         )
         self._participant = None
         self._left = self._has_begun = False
-        self._is_in_block = True
+        self._is_open = True
         try:
             if self._watch:
                 await self._step(attempt, attempt.begin())
@@ -80,6 +81,8 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         try:
             async with self._lock:  # a task that was not awaited may still be reading
                 if error is None:
+                    if outside_writes.is_in_transact():
+                        await self._refuse_if_nested(attempt, commands)
                     flow = self._commit_flow(attempt, commands)
                     outcomes = await self._step(attempt, flow) if self._needs_commit(commands) else []
                     self.results = decode_all(outcomes, self._client._decode)
@@ -91,6 +94,14 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
             self._leave()
         self._raise_outcome(commands, error)
 
+    async def _refuse_if_nested(self, attempt: Attempt, commands: Sequence[AnyCommand]) -> None:
+        try:
+            await outside_writes.refuse(self._client, commands)
+        except RaftkvError:
+            if attempt.is_bound:
+                await self._step(attempt, attempt.abandon())
+            raise
+
     def _leave(self) -> None:
         self._active, self._left = None, True
         # If the lock is held, the exit was cancelled during a read, and the reading task returns the connection.
@@ -101,7 +112,11 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
     async def _run_now(self, command: AnyCommand) -> Any:
         async with self._lock:
             attempt = self._require_active()
+            if outside_writes.is_in_transact():
+                await outside_writes.refuse(self._client, [command])
             [outcome] = await self._step(attempt, attempt.look(command))
+            if self._pool.core.with_kind(command).kind is Kind.READ:
+                self._plain_reads.append(command)
         return unwrap(outcome, self._client._decode)
 
     @operation
@@ -143,7 +158,7 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
 
     def _end_block(self) -> list[AnyCommand]:
         """Return the commands to commit."""
-        self._is_in_block = False
+        self._is_open = False
         if self._participant is not None:
             self._participant.end()
         self._final_commands = self.take()

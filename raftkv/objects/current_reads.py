@@ -4,8 +4,10 @@ A write that would change nothing is a linearizable read, which needs no log ent
 says whether to try that read. It is itself the answer only where a transaction would accept it: on a sole member
 without `take_over`, for an object without a TTL (see `server.local_reads.TransactionReader`).
 
-A read would overtake a write that was cancelled or timed out, and is still on its way. A program that then removes what
-it may have added would leave it behind. So after such a write, calls go through the log until one has followed it.
+A removal by name is never replaced, because an undo must know of it even if it found nothing.
+
+A read would overtake a write that was cancelled or timed out, and is still on its way. A program that then adds what it
+may have removed would lose it. So after such a write, calls go through the log until one has followed it.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from typing import Any, Final
 
 from raftkv import polling
 from raftkv.client.channel import pool_of
-from raftkv.client.runs import is_in_transact
+from raftkv.client.outside_writes import is_in_transact
 from raftkv.objects.base import AsyncObject, Replicated
 from raftkv.objects.transactions.queries import Args
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Set
+from contextvars import Context
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -104,7 +105,9 @@ class WriteCoalescer:
         self._scheduled = False
         calls = self._take_batch()
         if calls:
-            command = self.loop.create_task(self._write(calls))
+            command = self.loop.create_task(
+                self._write(calls), context=Context()
+            )  # it belongs to no caller's transaction
             self._commands[command] = calls
             fields = {call.field for call in calls}
             self._fields |= fields

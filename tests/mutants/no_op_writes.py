@@ -31,15 +31,15 @@ def the_confirming_reply_is_ignored(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(current_reads, "_confirmed", ignored)
 
 
-@plant("no-op-write", by=Checks((test_no_op_writes.test_a_removal_follows_a_cancelled_write,), "came back"))
-def a_skipped_removal_overtakes_a_cancelled_write(patch: pytest.MonkeyPatch) -> None:
-    """An asyncio dict finds a key missing while a cancelled write of it is in flight."""
+@plant("no-op-write", by=Checks((test_no_op_writes.test_a_default_follows_a_cancelled_write,), "is gone"))
+def a_skipped_default_overtakes_a_cancelled_write(patch: pytest.MonkeyPatch) -> None:
+    """An asyncio dict finds a key present while a cancelled write of it is in flight."""
     patch.setattr(aio.ReplicatedDict, "_has_cancelled_writes", lambda _: False)
 
 
-@plant("no-op-write", by=Checks((test_no_op_writes.test_a_removal_follows_a_write_that_timed_out,), "overtook"))
-def a_skipped_removal_overtakes_an_uncertain_write(patch: pytest.MonkeyPatch) -> None:
-    """A set finds a member missing while the write that adds it is still on its way."""
+@plant("no-op-write", by=Checks((test_no_op_writes.test_an_addition_follows_a_removal_that_timed_out,), "overtook"))
+def a_skipped_addition_overtakes_an_uncertain_write(patch: pytest.MonkeyPatch) -> None:
+    """A set finds a member present while the write that removes it is still on its way."""
     patch.setattr(ClientProtocol, "has_abandoned_write", False)
 
 

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 
 from raftkv import ReplicatedDict
+from raftkv.client import outside_writes
 from raftkv.objects import dict_feed, set_aside
-from raftkv.objects.transactions import outside_writes
 from raftkv.objects.values.json_values import JsonValues
 from raftkv.server import waiting
 from tests.mutants.mutant import Checks
@@ -53,7 +53,7 @@ def an_outside_write_is_refused() -> None:
 @plant("transaction-retry", by=Checks((an_outside_write_is_refused,)))
 def an_outside_write_is_repeated(patch: pytest.MonkeyPatch) -> None:
     """A write that makes its own transaction conflict is sent in every run."""
-    patch.setattr(outside_writes, "risks", lambda commands: iter(()))
+    patch.setattr(outside_writes, "_first_written", lambda writes, keys: None)
 
 
 def initial_items_are_of_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,8 @@ import asyncio
 import queue
 import random
 from contextlib import suppress
-from itertools import count
+from itertools import count, product
+from operator import methodcaller
 from types import SimpleNamespace
 
 import pytest
@@ -21,10 +22,7 @@ from tests.waiting import DEADLINE_SECONDS, wait_until
 NO_OPS = {
     "setdefault": lambda where: ReplicatedDict(where, "items").setdefault("a", 2),
     "setdefault with a ttl": lambda where: ReplicatedDict(where, "items").setdefault("a", 2, ttl=60),
-    "pop": lambda where: ReplicatedDict(where, "items").pop("b", None),
-    "del": lambda where: ReplicatedDict(where, "items").__delitem__("b"),
     "add": lambda where: ReplicatedSet(where, "members").add(1),
-    "discard": lambda where: ReplicatedSet(where, "members").discard(2),
     "set pop": lambda where: ReplicatedSet(where, "empty").pop(),
     "list pop": lambda where: ReplicatedList(where, "empty").pop(),
     "get": lambda where: ReplicatedQueue(where, "empty").get(),
@@ -53,6 +51,27 @@ def test_a_write_that_changes_nothing_takes_no_entry(node, name):
     expected, before = outcome(NO_OPS[name], node.client), applied_index(node)
     assert [outcome(NO_OPS[name], node) for _ in range(40)] == [expected] * 40
     assert applied_index(node) - before < 10  # the node has entries of its own
+
+
+@pytest.mark.parametrize(
+    ("kind", "remove", "in_view"),
+    [
+        *product([ReplicatedDict], [methodcaller("pop", "b", None), methodcaller("__delitem__", "b")], [False, True]),
+        *product([ReplicatedSet], [methodcaller("discard", "b"), methodcaller("remove", "b")], [False, True]),
+        (ReplicatedList, methodcaller("remove", "b"), False),
+    ],
+)
+def test_a_removal_by_name_takes_an_entry_although_it_finds_nothing(node, kind, remove, in_view):
+    """Otherwise an undo would bring back what the program has removed since the mistake."""
+
+    def work(items):
+        with suppress(KeyError, ValueError):
+            remove(items)
+
+    items, before = kind(node, "empty"), applied_index(node)
+    for _ in range(20):
+        node.client.transact(lambda t: work(items.using(t))) if in_view else work(items)
+    assert applied_index(node) - before >= 20, "the removal was skipped"
 
 
 def random_call(rng):
@@ -125,36 +144,38 @@ def test_a_state_that_may_never_be_acknowledged_replaces_no_write():
 
 
 @pytest.mark.long
-def test_a_removal_follows_a_cancelled_write():
+def test_a_default_follows_a_cancelled_write():
     async def main():
         items = aio.ReplicatedDict(node, "items")
 
         async def arrive_late():
             await asyncio.sleep(0.01)
-            await node.async_client.hset("items", "a", 1)
+            await node.async_client.hdel("items", "a")
 
+        await items.set("a", 1)
         items._orphans.add(late := asyncio.create_task(arrive_late()))
-        await items.pop("a", None)
+        await items.setdefault("a", 2)
         await late
-        assert not await items.contains("a"), "the item came back"
+        assert await items.contains("a"), "the item is gone"
 
     with node_at(None) as node:
         asyncio.run(main())
 
 
 @pytest.mark.long
-def test_a_removal_follows_a_write_that_timed_out():
+def test_an_addition_follows_a_removal_that_timed_out():
     with Cluster(1) as cluster:
         fill(node := cluster.leader)
         members = ReplicatedSet(node, "members")
         cluster.pause(node)
         try:
             with pytest.raises(raftkv.Uncertain):
-                members.within(0.1).add(2)
+                members.within(0.1).discard(1)
             with suppress(raftkv.Unavailable, raftkv.Uncertain):
-                pytest.fail(f"the removal overtook the write: {members.within(0.05).discard(2)}")
+                pytest.fail(f"the addition overtook the removal: {members.within(0.05).add(1)}")
         finally:
             cluster.resume(node)
+        fill(node)
         for call in NO_OPS.values():  # each kind of write ends that state
             pool_of(node.client).core.abandoned_writes += 1
             before = applied_index(node)
@@ -165,13 +186,13 @@ def test_a_removal_follows_a_write_that_timed_out():
 
 @pytest.mark.long
 @pytest.mark.parametrize("write", ["set", "setdefault"])
-def test_a_removal_through_another_handle_follows_a_cancelled_write(write):
+def test_a_default_through_another_handle_follows_a_cancelled_write(write):
     async def visit():
         try:
             await getattr(aio.ReplicatedDict(node, "items"), write)("b", 1)
         finally:
-            await aio.ReplicatedDict(node, "items").within(0.05).pop("b", None)
-            pytest.fail("the removal overtook the write")
+            await aio.ReplicatedDict(node, "items").within(0.05).setdefault("a", 2)
+            pytest.fail("the default overtook the write")
 
     async def main():
         await aio.ReplicatedDict(node, "items").set("a", 1)

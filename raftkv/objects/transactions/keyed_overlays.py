@@ -79,9 +79,11 @@ class _KeyedOverlay(Overlay):
         return None
 
     async def _remove(self, fields: Collection[bytes]) -> int:
-        if present := await self._present(fields):
-            self._write(self._REMOVE, *present)
-            self._changed |= dict.fromkeys(present)
+        """Missing fields are written too, because an undo must know of their removal."""
+        present = await self._present(fields)
+        if fields:
+            self._write(self._REMOVE, *fields)
+            self._changed |= dict.fromkeys(fields)
         return len(present)
 
 

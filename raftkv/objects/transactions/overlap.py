@@ -1,11 +1,11 @@
 """Which reads of a transaction a write is likely to change.
 
-The answer chooses queues, and which outside writes are previewed. It never decides whether a transaction commits.
+The answer only chooses queues. It never decides whether a transaction commits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from raftkv.objects.transactions.queries import Args
@@ -34,24 +34,11 @@ def changed_reads(seen: Mapping[Args, Any], writes: Iterable[Args]) -> set[Args]
         if write[0] in _NAMES and len(write) > 2:
             changed.update(read for read in _reads_of_items(seen, write) if read in seen)
         else:
-            others.setdefault(key_of(write), set()).add(write[0])
+            others.setdefault(write[3:4] if write[0] == b"EVAL" else write[1:2], set()).add(write[0])
     for read, reply in [*seen.items()] if others else ():  # another thread of a task may be reading
         if others.get(read[1:2], set()) - _harmless_writes(read, reply):
             changed.add(read)
     return changed
-
-
-def reads_at_risk(seen: Mapping[Args, Any], writes: Sequence[Args]) -> dict[Args, Any]:
-    """Return the part of `seen` that `writes` may change. In a short list, a removal also reaches the other end."""
-    reads = changed_reads(seen, writes)
-    if shortened := {write[1] for write in writes if write[0] in (b"LPOP", b"RPOP", b"LTRIM")}:
-        reads.update(read for read in [*seen] if read[1] in shortened)
-    return {read: seen[read] for read in reads}
-
-
-def key_of(write: Args) -> Args:
-    """Return the key of an object's `write`, as a tuple of at most one."""
-    return write[3:4] if write[0] == b"EVAL" else write[1:2]
 
 
 def _reads_of_items(seen: Mapping[Args, Any], write: Args) -> list[Args]:

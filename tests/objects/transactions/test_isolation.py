@@ -91,7 +91,7 @@ def test_a_read_never_mixes_two_moments(client, earlier_reads):
         for key in range(earlier_reads):
             other.using(t).get(key)
         elsewhere(one.set, "n", 0)
-        other["n"] = 1
+        elsewhere(other.set, "n", 1)
         totals.append(first + other.using(t)["n"])
 
     client.transact(add_up)

@@ -205,7 +205,7 @@ def test_a_call_waits_for_one_run_of_a_call_that_keeps_losing(client):
             quick_calls.append(pool.submit(client.transact, quick))
             wait_until("the quick call to queue", lambda: [*map(len, _all_queues().values())] == [2])
         if len(runs) < 5:
-            client.incr("n")
+            elsewhere(client.incr, "n")
 
     with ThreadPoolExecutor(1) as pool:
         client.transact(losing)
@@ -249,7 +249,7 @@ def test_a_rerun_may_queue_in_the_second_half_of_the_timeout(client, monkeypatch
         name = f"counter{len(runs) // 2}"  # the fourth run joins a new queue
         runs.append(ReplicatedCounter(client, name).using(t).add())
         if len(runs) < 4:
-            client.incr(name)
+            elsewhere(client.incr, name)
 
     client.transact(losing, timeout=170)
     assert len(limits) == 2

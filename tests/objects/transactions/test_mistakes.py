@@ -53,109 +53,94 @@ def test_an_outside_write_to_a_watched_key_is_refused(client):
     assert client.get("fees") is None
 
 
-def test_with_asyncio_only_a_write_to_what_was_read_is_refused(node, client):
+def test_with_asyncio_only_a_write_to_a_key_that_was_read_is_refused(node, client):
     async def work(t):
         items = aio.ReplicatedDict(node, "items")
         await items.using(t).get("read")
-        await items.set("unread", 1)
-        await asyncio.gather(items.set("read", 1))
+        await aio.ReplicatedDict(node, "log").set("unread", 1)
+        await asyncio.gather(items.set("unread", 1))
 
     async def main():
         await node.async_client.transact(work, timeout=DEADLINE_SECONDS)
 
     with pytest.raises(InvalidRequest, match="'items'"):
         asyncio.run(main())
-    assert ReplicatedDict(client, "items") == {"unread": 1}
+    assert (ReplicatedDict(client, "items"), ReplicatedDict(client, "log")) == ({}, {"unread": 1})
 
 
-FILLED = {
-    ReplicatedDict: call("update", {"a": 1, "b": 2}),
-    ReplicatedSet: call("update", ["a", "b"]),
-    ReplicatedList: call("extend", range(6)),
+def test_a_merged_write_of_another_task_is_not_refused(node, client):
+    """The function's first write starts the command, and its read comes before that is sent."""
+
+    async def main():
+        items = aio.ReplicatedDict(node, "items")
+
+        async def work(t):
+            own = asyncio.create_task(items.set("own", 1))
+            await asyncio.sleep(0)
+            t._read_keys.add(b"items")
+            await own
+
+        await asyncio.gather(node.async_client.transact(work), items.set("other", 1))
+
+    asyncio.run(main())
+    assert ReplicatedDict(client, "items") == {"own": 1, "other": 1}
+
+
+def in_a_block(client):
+    with client.transaction() as inner:
+        inner.hset("items", "b", 2)
+
+
+READS = {
+    "view": lambda client, t: ReplicatedDict(client, "items").using(t).get("a"),
+    "now": lambda client, t: t.now.exists("other", "items"),
+}
+WRITES = {
+    "another item": lambda client, t: ReplicatedDict(client, "items").set("b", 2),
+    "batch with a ttl": lambda client, t: ReplicatedDict(client, "items").set("b", 2, ttl=60),
+    "command": lambda client, t: client.hset("items", "b", 2),
+    "command by name": lambda client, t: client.execute("hincrby", "items", "b", 2),
+    "later key": lambda client, t: client.execute("UNLINK", "other", "items"),
+    "destination": lambda client, t: client.execute("COPY", "other", "items", "REPLACE"),
+    "script": lambda client, t: client.execute("EVAL", "return redis.call('DEL', KEYS[1])", 1, "items"),
+    "flush": lambda client, t: client.execute("FLUSHDB"),
+    "wrapped": lambda client, t: client.execute("RAFTKV.EXEC", 0, 2, "DEL", "items"),
+    "pipeline": lambda client, t: client.pipeline().set("other", 1).delete("items").execute(),
+    "now": lambda client, t: t.now.hset("items", "b", 2),
+    "block": lambda client, t: in_a_block(client),
+    "nested": lambda client, t: client.transact(lambda inner: inner.hset("items", "b", 2)),
 }
 
 
-def head(items):
-    return items[:3]
+@pytest.mark.parametrize("read", READS)
+@pytest.mark.parametrize("write", WRITES)
+def test_any_outside_write_to_a_key_that_was_read_is_refused(client, read, write):
+    client.hset("items", "a", 1)
+    with pytest.raises(InvalidRequest, match=r"'items'.*using\(t\)"):
+        client.transact(lambda t: (READS[read](client, t), WRITES[write](client, t)))
+    assert (client.hgetall("items"), client.get("other")) == ({b"a": b"1"}, None)
 
 
-def read_and_write_outside(client, kind, read, write, is_nested):
-    """Return how often the function ran."""
-    items, found = kind(client, "items"), []
-    FILLED[kind](items)
-
+@pytest.mark.parametrize(
+    "request_",
+    [
+        "SET other items",
+        "COPY items other",
+        "HLEN items",
+        "EVAL_RO return(1) 1 items",
+        "PUBLISH items news",
+        "SPUBLISH items news",
+        "RAFTKV.REGISTRY.PUT items value",
+    ],
+)
+def test_a_command_that_only_mentions_a_key_that_was_read_is_allowed(client, request_):
     def work(t):
-        found.append(read(items.using(t)))
-        if is_nested:
-            client.transact(lambda inner: write(items.using(inner)))
-        else:
-            write(items)
-        ReplicatedCounter(client, "commits").using(t).add()
+        ReplicatedDict(client, "items").using(t).get("a")
+        client.execute(*request_.split())
+        t.incr("commits")
 
     client.transact(work)
-    return len(found)
-
-
-@pytest.mark.parametrize(
-    ("kind", "read", "write"),
-    [
-        (ReplicatedSet, call("__contains__", "c"), call("add", "c")),
-        (ReplicatedSet, len, call("update", ["a", "c"])),
-        (ReplicatedDict, call("get", "c"), call("setdefault", "c", 3)),
-        (ReplicatedDict, len, call("setdefault", "c", 3, ttl=600)),
-        (ReplicatedDict, call("ttl", "a"), call("expire", "a", 600)),
-        (ReplicatedList, lambda items: items[:7], call("append", 9)),
-        (ReplicatedList, lambda items: items[-3], call("keep_last", 2)),
-        (ReplicatedList, head, call("insert", 2, 9)),
-        (ReplicatedList, head, call("remove", 2)),
-        (ReplicatedList, head, call("pop", -4)),
-        (ReplicatedList, head, call("__delitem__", slice(None, None, 2))),
-    ],
-)
-def test_an_outside_write_that_would_conflict_only_once_is_refused_too(client, kind, read, write):
-    """The next run would take it for another program's, and might skip its own writes."""
-    with pytest.raises(InvalidRequest, match=r"'items'.*using\(t\)"):
-        read_and_write_outside(client, kind, read, write, is_nested=False)
-    FILLED[kind](untouched := kind(client, "untouched"))
-    assert kind(client, "items").copy() == untouched.copy()
-
-
-@pytest.mark.parametrize("is_nested", [False, True])
-@pytest.mark.parametrize(
-    ("kind", "read", "write"),
-    [
-        (ReplicatedSet, copy, call("add", "a")),
-        (ReplicatedSet, call("__contains__", "c"), call("discard", "c")),
-        (ReplicatedSet, call("__contains__", "a"), call("intersection_update", ["a"])),
-        (ReplicatedDict, copy, call("setdefault", "a", 3, ttl=600)),
-        (ReplicatedDict, copy, call("set", "a", 1)),
-        (ReplicatedDict, len, call("set", "a", 3)),
-        (ReplicatedDict, len, call("modify", "a", lambda number: number + 1)),
-        (ReplicatedDict, call("get", "c"), call("pop", "c", None)),
-        (ReplicatedDict, call("get", "c"), call("clear")),
-        (ReplicatedList, head, call("append", 9)),
-        (ReplicatedList, head, call("pop")),
-        (ReplicatedList, lambda items: items[0], call("__setitem__", 5, 9)),
-        (ReplicatedList, len, call("keep_last", 100)),
-    ],
-)
-def test_an_outside_write_that_changes_no_read_is_allowed(client, kind, read, write, is_nested):
-    assert read_and_write_outside(client, kind, read, write, is_nested) == 1
-
-
-@pytest.mark.parametrize(
-    "write", [call("insert", 3, 9), call("remove", 3), call("pop", -3), call("__delitem__", slice(3, None))]
-)
-def test_an_outside_edit_beyond_the_slice_that_was_read_is_allowed(client, write):
-    assert read_and_write_outside(client, ReplicatedList, head, write, is_nested=False) == 1
-
-
-def test_an_outside_write_that_leaves_a_watched_key_as_it_is_is_allowed(client):
-    seen = ReplicatedSet(client, "seen")
-    seen.add(1)
-    assert client.transact(lambda t: (t.incr("n"), seen.add(1))[1], "seen") is False
-    with pytest.raises(InvalidRequest, match="'seen'"):
-        client.transact(lambda t: seen.add(2), "seen")
+    assert client.get("commits") == b"1"
 
 
 @pytest.mark.long
