@@ -44,12 +44,17 @@ def test_an_asyncio_block_that_has_lost_its_grant_raises(node, client, name, kin
         asyncio.run(work())
 
 
-@pytest.mark.parametrize("use", [lambda held: held.lost, lambda held: held.token, lambda held: held.transact(repr)])
+@pytest.mark.parametrize("use", [lambda held: held.lost, lambda held: held.transact(repr)])
 def test_a_holder_that_deals_with_a_loss_leaves_only_that_block_quietly(client, name, use):
     lock = raftkv.Lock(client, name)
     lose_in_block(lock, client, before=use)
     with pytest.raises(raftkv.LockLost):
         lose_in_block(lock, client)
+
+
+def test_reading_the_token_does_not_hide_a_loss(client, name):
+    with pytest.raises(raftkv.LockLost):
+        lose_in_block(raftkv.Lock(client, name), client, before=lambda held: held.token)
 
 
 def test_the_event_may_be_taken_before_the_block(client, name):
@@ -86,15 +91,30 @@ def test_a_release_that_the_cluster_confirms_outranks_the_local_deadline(client,
     assert lock.lost.is_set()
 
 
-def test_an_onlooker_asks_the_cluster_and_a_contender_does_not(client, name):
+def test_locked_means_that_anybody_holds_all_slots(client, name):
     onlooker, contender, first, second = (raftkv.Semaphore(client, name, 2) for _ in range(4))
     with first:
         assert (onlooker.locked(), first.owned()) == (False, True)
         with second:
             assert not contender.acquire(blocking=False)
             assert (onlooker.locked(), onlooker.owned()) == (True, False)
-            assert (contender.locked(), contender.owned()) == (False, False)
+            assert (contender.locked(), contender.owned()) == (True, False)
+            assert (first.locked(), first.owned()) == (True, True)
     assert not first.owned()
+
+
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_locked_raises_for_a_former_holder_until_it_releases(client, name, has_successor):
+    with raftkv.Lock(client, name) as lock:
+        revoke_holder(client, name)
+        successor = raftkv.Lock(client, name)
+        assert not has_successor or successor.acquire()
+        with pytest.raises(raftkv.LockLost):
+            lock.locked()
+        assert lock.lost.is_set()
+    assert lock.locked() is has_successor
+    if has_successor:
+        successor.release()
 
 
 @pytest.mark.long
