@@ -40,7 +40,7 @@ def _members(client: Client[Any]) -> set[str]:
 
 
 def _slots(client: Client[bytes]) -> Any:
-    """Return the reply to CLUSTER SLOTS. Under `emulate_redis`, a connection gets it only after ROLE."""
+    """Return the reply to CLUSTER SLOTS. An embedded node of 2.0.0 with `emulate_redis` gives it only after ROLE."""
     try:
         return client.execute("CLUSTER", "SLOTS")
     except ReplyError:

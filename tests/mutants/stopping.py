@@ -37,11 +37,11 @@ def a_stopping_node_serves_after_a_refusal(patch: pytest.MonkeyPatch) -> None:
 
 @plant(
     "shutdown-drains",
-    by=Checks((partial(test_stopping.test_raftkvs_clients_keep_their_definite_error, "HELLO 2", "INCR n"),)),
+    by=Checks((partial(test_stopping.test_raftkvs_clients_keep_their_definite_error, "RAFTKV.SHARDS", "INCR n"),)),
 )
-def a_stopping_node_disconnects_raftkvs_oldest_clients(patch: pytest.MonkeyPatch) -> None:
+def a_stopping_node_disconnects_raftkvs_clients(patch: pytest.MonkeyPatch) -> None:
     """They cannot know that their write did not happen."""
-    patch.setattr(Connection, "may_be_native", property(lambda connection: connection.is_native))
+    patch.setattr(Connection, "may_be_native", False)
 
 
 @plant(

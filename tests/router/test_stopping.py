@@ -170,17 +170,14 @@ def test_a_refused_library_name_still_marks_a_redis_client(rule, name, code):
     assert settle(node) == ([], True)
 
 
-def test_a_client_that_names_its_library_after_the_stop_is_disconnected():
-    """redis-py waits for the reply to HELLO before it sends its name."""
+def test_a_client_that_sends_hello_and_no_library_name_is_disconnected():
     node = leader()
-    settle(node, "HELLO 3")
+    settle(node, "HELLO 3", "ROLE")
     node.router.drain()
-    assert settle(node, "CLIENT SETINFO LIB-NAME redis-py", "SELECT 3") == ([OK, OK], False)
-    assert settle(node, "MULTI", "INCR n", "EXEC") == ([], True)
-    assert not node.replica.log
+    assert settle(node) == ([], True)
 
 
-@pytest.mark.parametrize("greeting", ["HELLO 2", "HELLO 3", "RAFTKV.READ"])
+@pytest.mark.parametrize("greeting", ["RAFTKV.SHARDS", "RAFTKV.READ"])
 @pytest.mark.parametrize("request_", ["INCR n", "BRPOP q 0"])
 def test_raftkvs_clients_keep_their_definite_error(greeting, request_):
     node = leader()

@@ -224,7 +224,7 @@ def test_a_new_group_sends_a_map_with_one_address_at_once(monkeypatch):
 
 def test_a_new_group_answers_the_discovery_of_our_own_clients(monkeypatch):
     monkeypatch.setitem(NODES, "home", [GroupNode("n1", "")])
-    _, [slots] = Node(ENABLE, CUT, FORK).run("ROLE", "CLUSTER SLOTS")
+    _, [slots] = Node(ENABLE, CUT, FORK).run("RAFTKV.SHARDS", "CLUSTER SLOTS")
     assert slots[:2] == [0, 16383]
 
 

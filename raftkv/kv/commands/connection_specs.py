@@ -75,7 +75,7 @@ SPECS: Final = (
         "Handshake with Redis",
         "noscript loading stale fast no_auth allow_busy",
         since="6.0.0",
-        differs="The reply also has `cluster`, an id that never changes; `machine_version`; `group` unless embedded; "
+        differs="The reply also has `cluster`, an id that never changes; `machine_version`; `group`; `embedded` on such a node; "
         "`family` if sharded.",
         traits=Trait.ALWAYS_ALLOWED,
     ),

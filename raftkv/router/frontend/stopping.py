@@ -14,7 +14,8 @@ resend their whole pipeline, even the part that was answered. So the node finish
     arrived before the stop, or may continue a pipeline     serves it until `FINISH_MS`, and refuses it after that
 
 Local commands, such as PING and PUBLISH, are never refused, and close no connection by themselves. An idle
-connection is closed without waiting for a request, so that its pool replaces it before the next use.
+connection is closed without waiting for a request, so that its pool replaces it before the next use. A client counts as
+raftkv's own once it has sent a `RAFTKV.*` command, as those do right after `HELLO`.
 
 Invariants:
 
@@ -30,8 +31,6 @@ Heuristics:
   pipeline.
 - A blocking command counts as sent alone if all earlier requests had been answered when it arrived. That can happen
   inside a pipeline, as after a long `PUBLISH`, and the client may then repeat that pipeline too.
-- A client counts as raftkv's own if it uses `RAFTKV.*` commands, or has sent `HELLO` without `CLIENT SETINFO LIB-NAME`.
-  The name counts even if the ACL denies that command.
 - A worker that has just popped a job may have to record it. So the node serves new requests until that worker sends its
   next command on that connection, for at most 0.5 s. Idle connections stay open meanwhile.
 """
@@ -130,7 +129,7 @@ class Stopping:
         if connection in self._closing:
             return False
         names = {spec.name for request in requests if (spec := find_spec(request[0])) is not None}
-        is_local = _REPLICATED.isdisjoint(names)  # a client that is still connecting may yet name its library
+        is_local = _REPLICATED.isdisjoint(names)
         if (connection.may_be_native and not is_local) or not NATIVE.isdisjoint(names):
             self._refused.add(connection)
         if connection in self._refused or is_local:

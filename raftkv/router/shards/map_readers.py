@@ -27,10 +27,8 @@ class MapReaders:
         self._readers: dict[tuple[str, bytes, bytes], None] = {}
         """Host, library and connection name, the latest last."""
 
-    def record(self, connection: Connection, command: str) -> None:
+    def record(self, connection: Connection) -> None:
         """Note that `connection` has sent one of `MAP_COMMANDS`."""
-        if connection.has_asked_role and command != "raftkv.shards":  # raftkv's clients only want the members then
-            return
         connection.has_asked_map = True
         if connection.library:
             reader = _host_of(connection), connection.library, connection.name

@@ -168,11 +168,11 @@ def test_a_failing_replica_gets_no_reads() -> None:
 
 @pytest.mark.parametrize("is_ready", [True, False])
 def test_a_released_client_finds_members_without_a_leader(is_ready: bool) -> None:
-    """It sends ROLE first, and would stop discovering members if the reply lacked the node that it asked."""
+    """It names itself first, and would stop discovering members if the reply lacked the node that it asked."""
     made = harness()
     made.lead()
     made.follow(None)
     made.facts = replace(FACTS, monotonic_ms=made.now_ms + ELECTION_WAIT_MS)
     made.replica.ready_to_serve = is_ready
-    made.do("ROLE")
+    made.do("RAFTKV.SHARDS")
     assert ports(made) == [0, 7001, 7002]

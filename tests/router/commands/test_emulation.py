@@ -20,8 +20,9 @@ def test_the_node_is_a_single_redis_of_the_newer_version():
 def test_only_raftkvs_own_discovery_gets_an_answer_to_cluster():
     node = Caching()
     assert node.run("CLUSTER SLOTS", "CLUSTER SHARDS", "CLUSTER INFO", "CLUSTER KEYSLOT k") == [DISABLED] * 4
+    assert node.run("ROLE", "CLUSTER SLOTS")[1] == DISABLED
     assert not node.router.front_end.connections.by_id[1].has_asked_map
-    _, slots, info = node.run("ROLE", "CLUSTER SLOTS", "CLUSTER INFO")
+    _, slots, info = node.run("RAFTKV.SHARDS", "CLUSTER SLOTS", "CLUSTER INFO")
     assert (slots[0][:2], info) == ([0, 16383], DISABLED)
 
 

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from typing import Final
 
 from raftkv.kv.replies import Reply
-from raftkv.router.connection import Connection
 from raftkv.router.interfaces import NodeFacts, ReplicaInterface
 
 REDIS_VERSION: Final = "7.0.15"
@@ -29,11 +28,6 @@ def redis_version(*, emulates_redis: bool) -> str:
 def hides_cluster(replica: ReplicaInterface, facts: NodeFacts) -> bool:
     """Return whether this node answers as a Redis without cluster support."""
     return facts.emulates_redis and replica.machine.shards is None
-
-
-def asks_for_members(connection: Connection, subcommand: bytes) -> bool:
-    """Return whether a CLUSTER request is how raftkv's own clients, of any release, discover the nodes."""
-    return subcommand.lower() == b"slots" and (connection.has_asked_role or connection.is_native)
 
 
 def add_active_times(replies: Iterable[Reply]) -> None:
