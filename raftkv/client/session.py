@@ -11,10 +11,14 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from raftkv.client.replies import encode_request
 
 SESSION_BYTES = 16
+ONCE: Final = b"RAFTKV.ONCE"
+PLACEHOLDER: Final = "raftkv.placeholder"
+"""Deliberately not a command. In a session it consumes a sequence number, and the cached reply is an error naming it."""
 
 
 class Session:
@@ -56,6 +60,14 @@ class Session:
         """Return the request that opens the session."""
         return encode_request((b"RAFTKV.SESSION", self._name))
 
+    def withdrawal(self, args: tuple[bytes, ...]) -> bytes:
+        """Return two requests that end the wait of the blocking write `args`, which has the newest sequence number.
+
+        The first uses up that number, unless the write has. The second repeats the write, which wakes its other waits.
+        """
+        number = self._next - 1
+        return self.once(number, number - 1, (PLACEHOLDER.encode(),)) + self.once(number, number - 1, args)
+
     def once(self, number: int, floor: int, args: tuple[bytes, ...]) -> bytes:
         """Return the RAFTKV.ONCE request that wraps a command.
 
@@ -64,4 +76,4 @@ class Session:
             floor: The highest number up to which all replies have been received.
             args: The command name and its arguments.
         """
-        return encode_request((b"RAFTKV.ONCE", self._name, b"%d" % number, b"%d" % floor, *args))
+        return encode_request((ONCE, self._name, b"%d" % number, b"%d" % floor, *args))

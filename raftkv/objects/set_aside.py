@@ -3,16 +3,20 @@
 A pop that sees such a value coming copies it there before it removes it, so a crash leaves two copies rather than none.
 The two keys may be in different shards, which rules out one atomic move. A value that arrives unseen, as in a wait, is
 copied after its removal, and goes back if that is refused. In a transaction, the move is part of the commit.
+
+Every pop of an object runs through here, so this is also where a cancelled one puts its value back.
 """
 
 from __future__ import annotations
 
+import asyncio
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
 from typing import Any, ClassVar, Final, TypeVar
 
+from raftkv.client import cancelled_pops
 from raftkv.client.command import Command, Kind, encode
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_is
@@ -54,14 +58,28 @@ class Aside[Value]:
                     error, f"It stays, because it cannot move to {self._name}: {failure}"
                 ) from failure
 
-    async def pop(self, remove: Callable[[], Awaitable[bytes | None]]) -> tuple[Value] | None:
-        """Return the decoded value that `remove` has removed, or None if there was none."""
+    async def pop(self, removal: CommandQueue) -> tuple[Value] | None:
+        """Run `removal`, whose first reply is the removed value or None. Return that value decoded, or None."""
         try:
-            stored = await remove()
+            replies = await self._owner._pop_with(removal, self._restore)
         except RaftkvError as error:
             if error.definite:
                 await self._discard_copy()
             raise
+        try:
+            return await self._decoded(replies[0])
+        except asyncio.CancelledError:
+            if self._owner._is_cancellable:
+                await cancelled_pops.in_background(self._restore(replies), encode(self._owner.name))
+            raise
+
+    async def _restore(self, replies: list[Any]) -> None:
+        """Undo the removal that had `replies`."""
+        if replies[0] is not None:
+            await self._run(self._put_back(replies[0]))
+        await self._discard_copy()
+
+    async def _decoded(self, stored: bytes | None) -> tuple[Value] | None:
         if stored != self._copied:  # another caller has taken the expected value
             await self._discard_copy()
         if stored is None:
@@ -149,6 +167,18 @@ class DictAside(Aside[Value]):
         self._pending = b""
         self._ttls_ms: dict[bytes, int] = {}
         """The time that the expected value had left, if it expires."""
+
+    def removal(self) -> CommandQueue:
+        """Return the commands that remove the item. If it may have to go back, they also read its expiry."""
+        name = self._owner.name
+        queue = CommandQueue().hget(name, self._field)
+        return (queue.hpttl(name, self._field) if self._owner._is_cancellable else queue).hdel(name, self._field)
+
+    async def _restore(self, replies: list[Any]) -> None:
+        stored, [left_ms], _ = replies
+        if left_ms >= 0:
+            self._ttls_ms[stored] = max(left_ms, 1)
+        await super()._restore(replies)
 
     async def _copy(self, stored: bytes) -> None:
         [left_ms] = await self._owner._client(consistent=True).hpttl(self._owner.name, self._field)

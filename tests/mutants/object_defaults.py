@@ -13,7 +13,7 @@ from raftkv.objects.values.json_values import JsonValues
 from raftkv.server import waiting
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects import test_cut_off, test_dict_mirrors, test_undecodable, test_unknown_fields
+from tests.objects import test_cancelled_pops, test_cut_off, test_dict_mirrors, test_undecodable, test_unknown_fields
 from tests.objects.conftest import node_at
 from tests.objects.transactions import test_mistakes
 
@@ -79,3 +79,18 @@ _CUT_OFF = test_cut_off.test_a_node_is_cut_off_if_a_majority_has_long_been_out_o
 def one_reachable_voter_keeps_a_node_in_contact(patch: pytest.MonkeyPatch) -> None:
     """A minority of two nodes serves old data for ever."""
     patch.setattr(waiting, "majority", lambda count: max(count - 1, 1))
+
+
+def a_cancelled_get_loses_nothing() -> None:
+    with node_at(None) as node:
+        test_cancelled_pops.test_a_pop_that_is_cancelled_after_it_was_sent_leaves_the_object_as_it_was(node, "get")
+
+
+@plant("pop-delivery", by=Checks((a_cancelled_get_loses_nothing,)))
+def a_cancelled_pop_keeps_its_value(patch: pytest.MonkeyPatch) -> None:
+    """The value is removed, and reaches nobody."""
+
+    async def restore_nothing(*arguments: object) -> None:
+        pass
+
+    patch.setattr(set_aside.Aside, "_restore", restore_nothing)

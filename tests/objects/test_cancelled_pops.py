@@ -1,0 +1,176 @@
+"""A cancelled asyncio call that removes a value puts it back."""
+
+import asyncio
+import random
+from operator import methodcaller as call
+
+import pytest
+from structlog.testing import capture_logs
+
+import raftkv
+from raftkv import aio
+from raftkv.client import cancelled_pops
+from raftkv.client.aio import _Connection
+from raftkv.client.protocol import Exchange
+from raftkv.client.session import ONCE
+from raftkv.objects.set_aside import Aside
+from raftkv.testing import Cluster
+from tests.waiting import DEADLINE_SECONDS
+
+LARGE = "x" * (2 << 20)
+"""Its reply is not stored for a retry."""
+POPS = {
+    "get": (aio.ReplicatedQueue, call("put", 1), call("get")),
+    "waiting get": (aio.ReplicatedQueue, call("put", 1), call("get", timeout=None)),
+    "large get": (aio.ReplicatedQueue, call("put", LARGE), call("get", timeout=None)),
+    "popleft": (aio.ReplicatedList, call("extend", range(5)), call("popleft")),
+    "list pop": (aio.ReplicatedList, call("extend", range(5)), call("pop")),
+    "inner pop": (aio.ReplicatedList, call("extend", range(5)), call("pop", 1)),
+    "inner pop from the end": (aio.ReplicatedList, call("extend", range(5)), call("pop", -2)),
+    "set pop": (aio.ReplicatedSet, call("update", range(5)), call("pop")),
+    "dict pop": (aio.ReplicatedDict, call("set", "a", 1), call("pop", "a")),
+    "popitem": (aio.ReplicatedDict, call("set", "a", 1), call("popitem")),
+}
+
+
+async def cancel_once_sent(popping, until=None):
+    """Run `popping`, and cancel it once it has sent its pop and `until` has ended. It reads no reply before that."""
+    sent, do = asyncio.Event(), _Connection.do
+
+    async def do_and_stall(conn, effect):
+        if asyncio.current_task() is not task or not (type(effect) is Exchange and ONCE in effect.data):
+            return await do(conn, effect)
+        conn._streams[1].write(effect.data)
+        sent.set()
+        return await asyncio.Future()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_Connection, "do", do_and_stall)
+        patch.setattr(cancelled_pops, "PATIENCE_S", 0)
+        task = asyncio.create_task(popping)
+        await sent.wait()
+        if until is not None:
+            await until()
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+
+async def cancel_once_applied(items, pop):
+    before = await items.copy(consistent=True)
+
+    async def applied():
+        while await items.copy(consistent=True) == before:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+    await cancel_once_sent(pop(items), applied)
+    await settled()
+    return before
+
+
+async def settled():
+    await asyncio.wait_for(asyncio.gather(*cancelled_pops._running), DEADLINE_SECONDS)
+
+
+@pytest.mark.parametrize("name", POPS)
+def test_a_pop_that_is_cancelled_after_it_was_sent_leaves_the_object_as_it_was(node, name):
+    async def main():
+        kind, fill, pop = POPS[name]
+        await fill(items := kind(node, name).within(DEADLINE_SECONDS))
+        before = await cancel_once_applied(items, pop)
+        is_restored = await items.copy(consistent=True) == before
+        assert is_restored
+
+    asyncio.run(main())
+
+
+def test_an_item_returns_with_its_expiry(node):
+    async def main():
+        await (items := aio.ReplicatedDict(node, "expiring")).set("a", 1, ttl=600)
+        await cancel_once_applied(items, call("pop", "a"))
+        assert 0 < await items.ttl("a", consistent=True) <= 600
+
+    asyncio.run(main())
+
+
+def test_a_value_returns_under_another_ack_level(node):
+    """The pop is then sent together with another request, so its reply comes from the session."""
+
+    async def main():
+        await aio.ReplicatedQueue(node, "acked").put(1)
+        jobs = aio.ReplicatedQueue(node.async_client.writing("all").within(DEADLINE_SECONDS), "acked")
+        await cancel_once_applied(jobs, call("get", timeout=None))
+        assert await jobs.copy(consistent=True) == [1]
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_wait_takes_nothing_later(node):
+    async def main():
+        jobs = aio.ReplicatedQueue(node, "waited for")
+        with capture_logs() as logs:
+            await cancel_once_sent(jobs.get(timeout=3600), lambda: node.async_client.incr("a later entry"))
+            await settled()
+        await jobs.put(1)
+        assert await jobs.get(timeout=DEADLINE_SECONDS) == 1
+        assert "cancelled_pop_unresolved" not in [log["event"] for log in logs]
+
+    asyncio.run(main())
+
+
+def test_a_value_that_does_not_fit_survives_a_cancellation_while_it_is_set_aside(node, monkeypatch):
+    async def cancel(aside, stored):
+        raise asyncio.CancelledError
+
+    async def main():
+        await node.async_client.sadd("unfit", "{")
+        monkeypatch.setattr(Aside, "_keep", cancel)
+        with pytest.raises(asyncio.CancelledError):
+            await aio.ReplicatedSet(node, "unfit").pop()
+        await settled()
+        assert await node.async_client.scard("unfit") == 1
+
+    asyncio.run(main())
+
+
+@pytest.mark.long
+def test_consumers_that_are_cancelled_at_random_moments_get_each_value_once(node):
+    async def consume(jobs, rng):
+        longest_s = 0.001
+        while len(received) < 40:
+            try:
+                received.append(await asyncio.wait_for(jobs.get(timeout=None), rng.uniform(0, longest_s)))
+                longest_s /= 2
+            except TimeoutError:
+                longest_s *= 2  # so about half of the calls are cancelled, on any machine
+
+    async def main():
+        jobs = aio.ReplicatedQueue(node, "polled").within(DEADLINE_SECONDS)
+        async with asyncio.timeout(DEADLINE_SECONDS), asyncio.TaskGroup() as group:
+            for seed in range(3):
+                group.create_task(consume(jobs, random.Random(seed)))
+            for number in range(40):
+                await jobs.put(number)
+
+    received = []
+    asyncio.run(main())
+    assert sorted(received) == [*range(40)]
+
+
+@pytest.mark.long
+def test_a_silent_node_does_not_delay_the_cancellation_and_the_value_returns_later():
+    async def main():
+        await (jobs := aio.ReplicatedQueue(client, "jobs")).put(1)
+        cluster.pause(node)
+        try:
+            await cancel_once_sent(jobs.get())
+            assert cancelled_pops._running
+        finally:
+            cluster.resume(node)
+        await settled()
+        assert await jobs.copy(consistent=True) == [1]
+
+    with Cluster(1) as cluster:
+        node = cluster.leader
+        client = raftkv.connect_async(node.url, timeout=DEADLINE_SECONDS)
+        asyncio.run(main())
