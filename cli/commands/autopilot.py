@@ -87,7 +87,7 @@ def resume(admin: Admin, group: str | None) -> None:
 def _report(seen: ClusterStatus, admin: Admin) -> Report:
     """Build the report from `seen`, the leader's status, and from the last actions of all reachable nodes."""
     if seen.autopilot is None or seen.leader is None:
-        raise Unavailable("the leader runs a release that has no autopilot")
+        raise Unavailable("the cluster has no leader")
     done = []
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:

@@ -113,7 +113,7 @@ class HistoryReport(Struct, frozen=True):
     size_bytes: int = 0
     limited_by: str = ""
     purging: bool = False
-    purged_index: int | None = None
+    purged_index: int = 0
     purge_problem: str = ""
 
 
@@ -147,7 +147,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         connected_peers: The nodes that are connected to it, whether or not they report their health.
         other_foundings: The nodes of a separately founded cluster that it is meeting, with what each side holds.
         backup_location_hashes: Nodes with the same `backup_to` have one of these in common. Empty without that
-            setting, and before release 1.0.
+            setting.
         backup_fault: On the leader, why its backup settings need the operator.
     """
 

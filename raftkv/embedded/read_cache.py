@@ -22,7 +22,7 @@ from typing import Any, Final
 from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.replies import as_is
 from raftkv.codec.resp import encode_reply
-from raftkv.errors import RaftkvError, ReplyError
+from raftkv.errors import RaftkvError
 from raftkv.server.local_reads import NOT_LOCAL, Answer, Args, Encoded
 from raftkv.storage.change_counter import ChangeCounter
 
@@ -131,11 +131,6 @@ class ReadCache:
     def _track(self, key: bytes, feed: _Feed) -> None:
         """Start the feed. That is a write, for which no local read may wait."""
         with suppress(RaftkvError):  # the cache works without
-            try:
-                self._send(Command((b"RAFTKV.HWATCH", key, b"0", b"NAMES"), Kind.READ, as_is))
-            except ReplyError as error:
-                if error.code != "COMPACTED":  # the cluster is not upgraded yet
-                    return
             feed.cursor = self._send(Command((b"RAFTKV.HTRACK", key), Kind.WRITE, as_is))
 
 

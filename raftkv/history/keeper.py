@@ -21,10 +21,8 @@ from raftkv.errors import Busy, InvalidRequest, RaftkvError, Unavailable
 from raftkv.history.archive import RESUME_MS, Archive, Origin, Update
 from raftkv.history.protocol import decode_request
 from raftkv.history.spans import Record, Span
-from raftkv.kv.coordination.rows import HASH_CHANGES, HISTORY, prefix_end
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Rows
-from raftkv.kv.versions.rules import RULES
 from raftkv.raft.types import Entry
 from raftkv.replica.disk_space import HEADROOM_BYTES
 from raftkv.replica.replica import Replica
@@ -41,7 +39,6 @@ QUERY_IDLE_MS: Final = 600_000
 """How long a client may pause between two pages."""
 
 _UPDATE_BYTES: Final = 1 << 20
-_KEPT_CHANGES: Final = {"the registry's past values": HISTORY, "the past values of watched dicts": HASH_CHANGES}
 _PURGE_POLL_MS: Final = 50
 PURGE_GRACE_MS = 10_000
 """How long a purge waits for the files that it has replaced to be deleted."""
@@ -321,7 +318,7 @@ class Keeper:
         if problem:
             replica.events.error("history_purge_failed", reason=problem)
         else:
-            self._purged_index, self._purge_problem = last, self._find_kept_changes()
+            self._purged_index = last
             replica.events.info("history_purged", index=last)
         if self._context.keep_ms:
             self._update()
@@ -338,17 +335,6 @@ class Keeper:
             return self._state.store.erase_problem()
         except OSError as error:
             return str(error)
-
-    def _find_kept_changes(self) -> str:
-        """Return which changes the state keeps for watches because its machine version cannot drop them, or ""."""
-        version = self._replica.machine.machine_version
-        if RULES[version].compacts_changes:
-            return ""
-        store = self._state.store
-        kept = [what for what, table in _KEPT_CHANGES.items() if any(store.scan(table, prefix_end(table), limit=1))]
-        if not kept:
-            return ""
-        return f"machine version {version} keeps {' and '.join(kept)}; finish the upgrade, and purge again"
 
     def _cancel_queries(self, reason: str) -> None:
         for running in self._queries.values():

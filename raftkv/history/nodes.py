@@ -18,11 +18,6 @@ from raftkv.history.protocol import Cursor, Field, ListWrites, Moment, Page, Rea
 
 _PAUSE_S: Final = 0.2
 _TEMPORARY: Final = ("CLUSTERDOWN", "OVERLOADED")
-_SIGNS_OF_AGE: Final = {
-    "unknown command": "it keeps no history; upgrade it",
-    "'planundo'": "it cannot undo a single write; upgrade it, or use --before with --key",
-    "of length <= 1024": "it takes no --key of more than 1,024 bytes; upgrade it, or give the key's beginning and *",
-}
 
 
 def fixed(moment: Moment) -> Callable[[], Moment]:
@@ -74,8 +69,7 @@ def ask_nodes[Result](
             except ReplyError as error:
                 if error.code not in ("ERR", *_TEMPORARY):
                     raise
-                advice = (text for sign, text in _SIGNS_OF_AGE.items() if sign in str(error).lower())
-                reasons.append(f"{address}: {next(advice, error)}")
+                reasons.append(f"{address}: {error}")
                 worth_waiting |= error.code in _TEMPORARY
             except (InvalidRequest, Unavailable) as error:
                 reasons.append(f"{address}: {localized(str(error))}")

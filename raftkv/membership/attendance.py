@@ -178,7 +178,7 @@ class Attendance:
         record = self.record()
         for node in self._raft.view.nodes:
             health = None if node == self._raft.node else self._health(node)
-            if health is None or health.kind is MemberKind.UNKNOWN or self._sent.get(node) == record:
+            if health is None or self._sent.get(node) == record:
                 continue
             if self._send(node, AttendanceReport(record)):
                 self._sent[node] = record

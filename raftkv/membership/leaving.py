@@ -94,13 +94,12 @@ class Leaving:
         """Send `request` to every voter, since any may lead next. Return whether an answer is worth waiting for."""
         raft = self._replica.raft
         asked = sorted({*raft.view.voting, raft.leader or raft.node} - {raft.node})
-        kinds = {node: health.kind for node in asked if (health := self._health(node)) is not None}
-        for node, kind in kinds.items():
-            if kind is not MemberKind.UNKNOWN:
-                self._send(node, request)
+        reachable = [node for node in asked if self._health(node) is not None]
+        for node in reachable:
+            self._send(node, request)
         if raft.leader is not None and raft.leader != raft.node:
-            return kinds.get(raft.leader) is not MemberKind.UNKNOWN
-        has_majority = raft.view.agreed(dict.fromkeys((*kinds, raft.node), 1)) >= 1
+            return True
+        has_majority = raft.view.agreed(dict.fromkeys((*reachable, raft.node), 1)) >= 1
         return has_majority and not self._grant(raft.node, request)
 
     def on_response(self, response: LeaveResponse) -> None:

@@ -4,28 +4,23 @@ Invariants:
 
 - A change names the settings that it replaces, and only a leader that has applied every earlier change proposes it. So
   two operators cannot undo each other unnoticed.
-- No change enters the log below the machine version that stores it.
 - While its state is being rebuilt, a node keeps the values that it had.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.errors import Busy, InvalidRequest, NotLeader
+from raftkv.errors import Busy, NotLeader
 from raftkv.kv.cluster_settings import NO_SETTINGS, ClusterSettings
-from raftkv.kv.versions.rules import RULES
 from raftkv.membership.autopilot import Autopilot
 from raftkv.node.interfaces import NodeConfig
 from raftkv.raft import Role
 from raftkv.raft.types import EntryId
 from raftkv.replica.replica import Replica
 from raftkv.router.replicated.proposer import Proposer
-
-SETTINGS_VERSION: Final = min(version for version, rules in RULES.items() if rules.stores_settings)
 
 
 class StoredSettings:
@@ -72,17 +67,13 @@ class StoredSettings:
         self.on_change()
 
     def propose(self, expected: ClusterSettings, wanted: ClusterSettings, now_ms: int) -> EntryId:
-        """Append the entry that replaces the settings `expected` with `wanted`. Raises `Refused` or `InvalidRequest`."""
+        """Append the entry that replaces the settings `expected` with `wanted`. Raises `Refused`."""
         replica, machine = self._replica, self._replica.machine
         if replica.role is not Role.LEADER:
             raise NotLeader(replica.leader)
         is_pending = self._proposed.term == replica.term and self._proposed.index > replica.applied_index
         if is_pending or not (replica.ready_to_serve and replica.versions.log_is_known):
             raise Busy("the leader has not applied its log yet")
-        if machine.machine_version < SETTINGS_VERSION:
-            if steps := replica.versions.obstacles(SETTINGS_VERSION):
-                raise InvalidRequest(f"the cluster stores settings from machine version {SETTINGS_VERSION} on; {steps}")
-            raise Busy(f"the cluster has not reached machine version {SETTINGS_VERSION} yet")
         if machine.shards is not None and machine.shards.defers_writes:
             raise Busy("a split is in progress")
         if machine.settings != expected:

@@ -14,7 +14,7 @@ FAIL: Final = b"RAFTKV.TASK.FAIL"
 POSTPONE: Final = b"RAFTKV.TASK.POSTPONE"
 RELEASE: Final = b"RAFTKV.TASK.RELEASE"
 UNSTARTED: Final = b"UNSTARTED"
-"""Ends a RELEASE or POSTPONE of an attempt that has not begun. Below machine version 9, it is refused and needless."""
+"""Ends a RELEASE or POSTPONE of an attempt that has not begun."""
 
 
 class Attempt(Struct, frozen=True, array_like=True):

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.automation import advice, repair, rules
 from tests.automation.hosts import Copy
-from tests.automation.rivals import Rival, is_dialed, majority_without
+from tests.automation.rivals import Rival, majority_without
 
 ELECTION_SECONDS = 3
 """How long the other nodes get to elect a leader. Without one, rule 7 does not apply."""
@@ -67,10 +67,7 @@ def put_back(fleet, host, saved):
         return
     was_only_voter, is_own = shown["voters"] == [host.name], _is_of_current_member(fleet, host, saved)
     if majority:
-        # Release 0.10.0 lets such a copy destroy the majority.
-        can_wait = fleet.is_tested(host) and (is_dialed(fleet, host, majority) or not fleet.member(host.name))
-        if can_wait or not was_only_voter:
-            _put_back_beside(fleet, host, saved, majority, was_only_voter)
+        _put_back_beside(fleet, host, saved, majority, was_only_voter)
     elif is_own and shown["last"] == _show(fleet, host.directory).get("last"):
         _start_copy(host, saved, _record_of(fleet, host, saved, host.copy.committed))  # a move to a new disk
         if was_only_voter:

@@ -24,12 +24,6 @@ def majority_without(fleet, host):
     return members if fleet.has_majority(members) and any(one.has_port for one in members) else []
 
 
-def is_dialed(fleet, host, majority):
-    """Return whether `majority` must dial `host` while it listens. Release 0.10.0 does that only for voters."""
-    row = fleet.member(host.name)
-    return bool(row) and (row.membership == "voter" or any(map(fleet.is_tested, majority)))
-
-
 @dataclass
 class Rival:
     """One start of a rival.
@@ -54,7 +48,7 @@ class Rival:
 
     def check_writes(self, fleet):
         host = self.host
-        must_meet = self.asks or is_dialed(fleet, host, self.majority)
+        must_meet = self.asks or fleet.member(host.name)
         if must_meet and host.leader == host.name and not host.copy.ours and self._serves_apart(fleet):
             names = ", ".join(one.name for one in self.majority)
             fleet.violate(rules.SPARES_MAJORITY, f"{host.name} acknowledges writes beside {names}", host)

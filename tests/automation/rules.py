@@ -35,7 +35,8 @@ def check_exit(fleet, host):
 def check_advice(fleet, host, text):
     """Advice leaves a copy of every write, and a message about two clusters says what each holds."""
     authors = [host, *(other for other in fleet if mentions(text, other.name))]  # a node quotes its peer's refusal
-    if not fleet.can_spare(*advice.discarded(fleet, host, text)) and fleet.holders():
+    discarded = [host] if re.search(advice.EMPTY_THIS, text) else []
+    if not fleet.can_spare(*discarded) and fleet.holders():
         fleet.violate(SAFE_ADVICE, f"{host.name} advises discarding the newest copy: {text}", *authors)
     elif re.search(advice.TWO_CLUSTERS, text) and len(re.findall(advice.HOLDINGS, text)) < 2:
         fleet.violate(SAFE_ADVICE, f"{host.name} does not say what each cluster holds: {text}", *authors)

@@ -35,8 +35,6 @@ def survey(locations=("a", "a", "a"), passphrases=(), standbys=()):
         pytest.param(survey(["b", "a", "a"]), ["n1 has another backup_to than n2, n3"], id="the leader differs"),
         pytest.param(survey(["a", "b", "c"]), ["n2 has another backup_to", "n3 has another"], id="all differ"),
         pytest.param(survey(["a", "b", "ab"]), [], id="rotation of the secret"),
-        pytest.param(survey(["a", "", "a"]), [], id="older node"),
-        pytest.param(survey(["", "a", "b"]), ["n3 has another backup_to than n2;"], id="older leader"),
         pytest.param(survey(["a", "a", None]), ["leads: n3"], id="no location"),
         pytest.param(survey(["a", "a", "b"], standbys=["n3"]), [], id="standby"),
         pytest.param(survey(passphrases=["", "", ""]), [], id="no encryption"),
@@ -51,7 +49,7 @@ def test_each_voter_that_differs_is_named_in_a_warning(surveyed, problems):
 
 
 def test_a_group_with_a_location_of_its_own_is_named():
-    groups = {"home": survey(), "g1": survey(["b"]), "g2": survey(["a"]), "older": survey([""])}
+    groups = {"home": survey(), "g1": survey(["b"]), "g2": survey(["a"]), "without": survey([None])}
     [(problem, _)] = differences_between(groups)
     assert problem.startswith("group g1 (n1) has another backup_to than g2, home")
 

@@ -90,11 +90,10 @@ def test_the_location_needs_the_cluster_secret(tmp_path, backups):
 
 
 @pytest.mark.long
-def test_nothing_is_stored_while_the_cluster_can_go_back_or_restores_itself(tmp_path, backups):
+def test_nothing_is_stored_while_the_cluster_restores_itself(tmp_path, backups):
     backups.mkdir()
-    with Nodes(tmp_path, max_machine_version=8) as nodes:
-        assert "max_machine_version" in nodes.config("set", "backup_keep", 3, exit_code=1)
-        nodes.restart("n1", max_machine_version=9, backup_to=backups, restore_if_empty=True)
+    with Nodes(tmp_path) as nodes:
+        nodes.restart("n1", backup_to=backups, restore_if_empty=True)
         assert "restore_if_empty" in nodes.config("set", "backup_keep", 3, exit_code=1)
 
 

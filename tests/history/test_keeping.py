@@ -11,6 +11,7 @@ from raftkv.client.direct import DirectConnection
 from raftkv.errors import DiskFull, InvalidRequest
 from raftkv.history import archive, keeper
 from raftkv.history.protocol import Cursor, Place, ReadHash
+from raftkv.kv.versions import MACHINE_VERSION, OLDEST_LIVE_VERSION
 from raftkv.replica.disk_space import DiskSpace
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.reclaim import Reclaimer
@@ -45,7 +46,7 @@ def test_every_node_rebuilds_what_a_model_had(monkeypatch, seed):
     """Across compactions, a version raise, restarts, kills and a snapshot, which leaves a gap on one node only."""
     monkeypatch.setattr(archive, "SPAN_ENTRIES", 60)
     rng, model, expected = random.Random(seed), {}, {}
-    with Cluster(compact_entries=40, max_machine_version=8) as cluster:
+    with Cluster(compact_entries=40, max_machine_version=OLDEST_LIVE_VERSION) as cluster:
 
         def write(count):
             for _ in range(count):
@@ -56,11 +57,11 @@ def test_every_node_rebuilds_what_a_model_had(monkeypatch, seed):
 
         write(70)
         for node in cluster.nodes:
-            tuning = replace(node._settings.tuning, max_machine_version=9)
+            tuning = replace(node._settings.tuning, max_machine_version=MACHINE_VERSION)
             node._settings = replace(node._settings, tuning=tuning, called=str)
             cluster.restart(node)
             write(5)
-        eventually(lambda: all(status(node)["machine_version"] == 9 for node in cluster.nodes))
+        eventually(lambda: all(status(node)["machine_version"] == MACHINE_VERSION for node in cluster.nodes))
         lagging = next(node for node in cluster.nodes if node is not cluster.leader)
         cluster.kill(lagging)
         write(150)

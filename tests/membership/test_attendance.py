@@ -151,11 +151,6 @@ def test_a_complete_cluster_sends_and_stores_nothing():
     assert [node.to_store() for node in group.nodes.values()] == stored
 
 
-def test_an_older_release_gets_no_report():
-    """It would close the connection."""
-    assert set(Group(MemberKind.UNKNOWN).receivers) == {"n2", "n3"}
-
-
 @pytest.mark.parametrize("kind", [MemberKind.JOINED, MemberKind.EPHEMERAL, MemberKind.UNKNOWN])
 def test_a_dead_standby_is_dormant_only_under_a_leader(kind):
     group = Group(kind)

@@ -77,11 +77,10 @@ class Scene:
 
 
 @contextlib.contextmanager
-def running(voters, kind=MemberKind.INITIAL, **settings):
+def running(voters, **settings):
     scene = Scene(voters, AutopilotSettings(**settings))
     with capture_logs(scene.cluster.trace, scene.cluster.world):
         for node in scene.cluster.nodes:
-            node.kind = kind
             node.start()
         scene.until(lambda: scene.configuration.voters and scene.leader)
         scene.run(100)
@@ -198,12 +197,6 @@ def test_closing_does_not_wait_without_a_majority():
         scene.nodes["n1"].kill()
         scene.nodes["n2"].kill()
         scene.close(node)
-        assert "n3" in scene.configuration.voters
-
-
-def test_closing_does_not_ask_a_leader_of_an_older_release():
-    with running(2, MemberKind.UNKNOWN) as scene:
-        scene.close(scene.join("n3"))
         assert "n3" in scene.configuration.voters
 
 

@@ -85,15 +85,6 @@ def a_cut_off_node_keeps_its_subscribers(patch):
     patch.setattr(Broadcast, "_check_majority", lambda *arguments: None)
 
 
-@plant(
-    "subscriber-gap",
-    by=Checks((partial(test_pubsub_broadcast.test_a_peer_without_markers_is_assumed_to_have_published, False),)),
-)
-def an_older_peer_is_assumed_to_lose_nothing(patch):
-    """A peer that sends no marker is assumed to have published nothing while it was disconnected."""
-    patch.setattr(Broadcast, "_no_marker", lambda *arguments: None)
-
-
 @plant("large-payload-once", by=Checks((link_checks.test_a_large_forwarded_write_is_sent_once,)))
 def the_stall_timer_ignores_size(patch):
     """A forwarded write is sent again after a fixed time, however large it is."""

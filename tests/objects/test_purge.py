@@ -4,7 +4,7 @@ from dataclasses import field
 from decimal import Decimal
 
 import pytest
-from msgspec import msgpack, structs
+from msgspec import msgpack
 
 import raftkv
 from raftkv.admin.rewind import purge
@@ -72,13 +72,6 @@ def test_a_purge_erases_watched_values_and_interrupts_no_current_watch(make_node
     assert not [path for path in files if SECRET.encode() in path.read_bytes()]
 
 
-def test_at_version_8_a_purge_names_the_values_that_are_left(make_node):
-    node = make_node(max_machine_version=8).start()
-    run(node, *PURGE)
-    raftkv.Registry(node).put("a", SECRET)
-    assert "the registry's past values; finish the upgrade" in run(node, *PURGE, exit_code=1)
-
-
 @pytest.mark.parametrize("db", [0, 3])
 def test_a_purge_erases_the_calls_of_a_closed_machine(make_node, db):
     node = make_node().start()
@@ -133,11 +126,3 @@ def test_a_syncobj_loses_the_entries_that_its_snapshot_covers_and_later_ones_are
     journal.save(covered, b"state")
     assert purge.purge_machines(node.client) == {}
     assert (journal.load(), journal.last(10)) == ((covered, b"state"), covered)
-
-
-def test_a_purge_at_version_8_succeeds_if_the_status_has_no_version_yet(make_node, monkeypatch):
-    compact = purge._compact_changes
-    monkeypatch.setattr(
-        purge, "_compact_changes", lambda group, status: compact(group, structs.replace(status, machine_version=None))
-    )
-    assert "not erased" not in run(make_node(max_machine_version=8).start(), *PURGE)

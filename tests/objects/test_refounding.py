@@ -82,7 +82,7 @@ def test_a_rolling_restart_returns_to_the_real_cluster(site, real_keys, empty_se
 
 @pytest.mark.long
 def test_a_snapshot_from_another_founding_sets_the_data_aside(site, monkeypatch):
-    """Peers of an older release state no origin. The copy is a directory from which the real cluster runs again."""
+    """The check in the handshake is turned off. The copy is a directory from which the real cluster runs again."""
     write_and_close(site, "real")
     monkeypatch.setattr(PeerNetwork, "_origin_objection", lambda network, node, origin: None)
     wiped, *second = start_all(site, "empty", compact_entries=1)

@@ -207,7 +207,7 @@ def test_a_restarted_node_discards_what_its_drop_recorded():
 
 
 def test_a_state_is_kept_unless_the_leader_has_one_that_fits():
-    """An older release reports no size."""
+    """A size of 0 is unknown."""
     for state_bytes in (0, 50 * MIB):
         ahead = Health((), 0, 20, None, "", state_bytes=state_bytes)
         assert not drops_after_reports(ahead, ahead)

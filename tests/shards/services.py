@@ -45,7 +45,7 @@ class Host:
             membership=SimpleNamespace(index=1),
             log=SimpleNamespace(begin=SimpleNamespace(index=1)),
         )
-        self.versions = SimpleNamespace(log_is_known=True, applied=8)
+        self.versions = SimpleNamespace(log_is_known=True, applied=9)
         self.events, self.users = CapturingLogger(), UserTable()
         self.proposed, self.sent, self.changes, self.dismissals = [], [], [], []
         self.propose_change = self.changes.append

@@ -158,11 +158,3 @@ def test_a_transaction_with_views_needs_only_the_queues_of_the_parents(cluster, 
         with pytest.raises(raftkv.ReplyError, match="NOPERM"):
             client.transact(lambda t: order(t, foreign))
         assert orders["count"] == 1
-
-
-def test_a_task_is_postponed_in_a_cluster_that_knows_no_rates():
-    with Cluster(1, max_machine_version=8) as cluster:
-        old, new = raftkv.Tasks(cluster.client), raftkv.Tasks(cluster.client)
-        old.task(name="export")(lambda: None)
-        new.task(name="export")(lambda user: None).enqueue("ada")
-        assert cluster.run_tasks(old, check=False)[0].outcome == "postponed"

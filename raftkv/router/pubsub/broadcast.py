@@ -13,8 +13,7 @@ a dropped message, and at most once a second while those other numbers change. A
   as another gap, because the old process can no longer report what it published. A connection that ends without silence
   means that the process ended, or is checked when it returns;
 - too few nodes are connected for a majority. This repeats while the others may be alive, so that subscribers move to
-  another node;
-- a peer connects and sends no marker: it runs a release that does not number its messages.
+  another node.
 
 The numbers cover all channels together, so a gap affects every subscriber.
 """
@@ -33,8 +32,6 @@ SILENCE_MS: Final = 3_000
 seconds."""
 
 MARKER_INTERVAL_MS: Final = 1_000
-MARKER_WAIT_MS: Final = 2_000
-"""How long the first marker on a connection may take."""
 
 _LONGEST_TICK_MS: Final = 500
 """A longer interval between ticks is a pause of this node, not silence of the others."""
@@ -52,8 +49,6 @@ class _Peer:
         """The origins of its last two processes."""
         self.heard_ms: int | None = None
         self.lost_silently = False
-        self.marker_deadline_ms: int | None = None
-        """Set while subscribers that are older than the connection depend on its first marker."""
         self.needs_marker = False
 
 
@@ -63,7 +58,6 @@ class Broadcast:
     Args:
         origin: a random positive number that identifies this process.
         send: sends a message to a peer; returns False if it certainly was not sent.
-        has_subscribers: whether a client of this node is subscribed to anything.
         on_gap: called with the reason when messages may have been missed, before any later message is delivered.
         timeout_ms: how long the node may be without connections to a majority.
     """
@@ -72,13 +66,11 @@ class Broadcast:
         self,
         origin: int,
         send: Callable[[NodeId, object], bool],
-        has_subscribers: Callable[[], bool],
         on_gap: Callable[[str], None],
         timeout_ms: int,
     ) -> None:
         self._origin = origin
         self._send = send
-        self._has_subscribers = has_subscribers
         self._on_gap = on_gap
         self._timeout_ms = timeout_ms
         self._number = 0
@@ -115,9 +107,6 @@ class Broadcast:
     def received(self, node: NodeId, frame: Publish) -> bool:
         """Check a frame from `node` for a gap before it. Return True for a message to deliver, False for a marker."""
         peer = self._peers.get(node) or self._peers.setdefault(node, _Peer())
-        if not frame.origin:
-            self._no_marker(node, peer)
-            return True
         if frame.origin != peer.origin:
             self._meet(node, peer, frame.origin)
         if frame.seen is None:
@@ -132,12 +121,12 @@ class Broadcast:
         return False
 
     def _meet(self, node: NodeId, peer: _Peer, origin: int) -> None:
-        """Handle the first numbered frame on a connection."""
+        """Handle the first frame on a connection."""
         if origin not in peer.origins:
             peer.origins.append(origin)
             if peer.lost_silently:
                 self._on_gap(f"{node} restarted while it was unreachable")
-        peer.origin, peer.lost_silently, peer.marker_deadline_ms = origin, False, None
+        peer.origin, peer.lost_silently = origin, False
 
     def _advance(self, origin: int, number: int, reason: str) -> None:
         """Report a gap unless the messages of `origin` up to `number` have arrived."""
@@ -149,20 +138,13 @@ class Broadcast:
         if gap >= 0:
             self._received[origin] = number
 
-    def _no_marker(self, node: NodeId, peer: _Peer) -> None:
-        peer.lost_silently = False
-        if peer.marker_deadline_ms is not None:
-            peer.marker_deadline_ms = None
-            self._on_gap(f"{node} connected and did not report what it has published")
-
     # Connections.
 
     def peer_connected(self, node: NodeId) -> None:
-        """Send messages to `node` from now on, and expect its marker."""
+        """Send messages to `node` from now on, beginning with a marker."""
         peer = self._peers.setdefault(node, _Peer())
         self._connected = dict(sorted({**self._connected, node: peer}.items()))
         peer.origin, peer.heard_ms, peer.needs_marker = 0, None, True
-        peer.marker_deadline_ms = self._clock_ms + MARKER_WAIT_MS if self._has_subscribers() else None
 
     def peer_heard(self, node: NodeId) -> None:
         """Note that `node` has reported its health."""
@@ -190,9 +172,6 @@ class Broadcast:
         self._clock_ms += 0 if self._ticked_ms is None else min(now_ms - self._ticked_ms, _LONGEST_TICK_MS)
         self._ticked_ms, self._members = now_ms, members
         self._send_markers()
-        for node, peer in self._connected.items():
-            if peer.marker_deadline_ms is not None and self._clock_ms >= peer.marker_deadline_ms:
-                self._no_marker(node, peer)
         if self._reported:
             self._check_reports()
         self._check_majority(majority)

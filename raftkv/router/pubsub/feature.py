@@ -141,7 +141,7 @@ class PubSub(Feature):
         self.subscribers_closed = 0
         self.on_subscribers_closed: Callable[[int, str], None] = lambda count, reason: None
         """Called when subscribers were closed because they may have missed messages."""
-        self.broadcast = Broadcast(origin, send, lambda: bool(self._size), self._on_gap, settings.timeout_ms)
+        self.broadcast = Broadcast(origin, send, self._on_gap, settings.timeout_ms)
         self.backlog = MessageBacklog(self._deliver_counted, self._on_gap)
         self.held = HeldMessages(settings.timeout_ms, self._on_gap)
         self._channels = Subscriptions(Namespace.CHANNEL, "")

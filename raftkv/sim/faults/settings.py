@@ -6,8 +6,9 @@ import random
 from contextlib import suppress
 from typing import Final
 
-from raftkv.errors import InvalidRequest, Refused
+from raftkv.errors import Refused
 from raftkv.kv.cluster_settings import ClusterSettings
+from raftkv.kv.versions.rules import RULES
 from raftkv.raft import Role
 from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.node import SimNode
@@ -30,12 +31,12 @@ def _count_up(context: FaultContext, seen: ClusterSettings) -> None:
     wanted = ClusterSettings({"backup_keep": seen.numbers.get("backup_keep", 0) + 1})
 
     def propose(node: SimNode) -> None:
-        with suppress(Refused, InvalidRequest):
+        with suppress(Refused):
             node.node.settings.propose(seen, wanted, node.now_ms)
             node.node.driver.wake()
 
     for node in context.nodes:
-        if node.serves and node.replica.role is Role.LEADER:
+        if node.serves and node.replica.role is Role.LEADER and RULES[node.supported_version].stores_settings:
             node.run(lambda node=node: propose(node))  # type: ignore[misc]
 
 

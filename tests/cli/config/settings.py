@@ -25,7 +25,7 @@ WHOLE: dict[str, Value] = {
     "secret_file": "secret", "second_secret_file": "secret", "insecure": True, "log_format": "json", "log_level": "debug", "max_connections": 11,
     "max_output_bytes": 20_000_000, "max_bytes_in_flight": 30_000_000, "request_timeout_ms": 400, "election_timeout_ms": 500,
     "compact_entries": 9, "compact_bytes": 99, "snapshot_bytes_per_second": 7_000_000,
-    "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 8,
+    "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 9,
     "initial_cluster_state": "existing", "restored": True, "trust_copy": "copy-1f0c93ab",
 }  # fmt: skip
 """Node settings that all differ from their defaults."""

@@ -265,7 +265,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
             history_ms=0,
             history_bytes=2 << 20,
             quota_bytes=8 << 20,
-            max_machine_version=8,
+            max_machine_version=9,
         ),
     )
     least = started_with(written(tmp_path, toml(PLAIN)))

@@ -6,7 +6,7 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects.syncobj import member
 
 
-@pytest.mark.parametrize(("conf", "limit"), [({}, MACHINE_VERSION), ({"maxMachineVersion": 8}, 8)])
+@pytest.mark.parametrize(("conf", "limit"), [({}, MACHINE_VERSION), ({"maxMachineVersion": 9}, 9)])
 def test_the_version_limit_reaches_the_node(make, monkeypatch, conf, limit):
     """Without the argument the node allows the newest version."""
     limits = []

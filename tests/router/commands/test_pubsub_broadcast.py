@@ -2,7 +2,6 @@
 
 import pytest
 
-from raftkv.codec.peer_messages import Publish
 from raftkv.kv.replies import Pushes
 from raftkv.raft.ready import Role
 from tests.router.harness import RouterHarness
@@ -185,19 +184,6 @@ def test_a_pause_of_this_node_is_not_silence_of_the_others():
     mesh.harnesses["n1"].pass_time(60_000)
     mesh.disconnect("n1", "n2")
     assert mesh.run(1000) == 0
-
-
-@pytest.mark.parametrize("publishes", [False, True])
-def test_a_peer_without_markers_is_assumed_to_have_published(publishes):
-    """The previous release cannot report what was missed before it connected."""
-    harness = RouterHarness()
-    harness.do("SUBSCRIBE news")
-    harness.router.peer_connected("n2")
-    if publishes:
-        harness.receive("n2", Publish(b"news", b"m"))
-    for _ in range(0 if publishes else 10):
-        harness.pass_time(500)
-    assert harness.router.counts().subscribers_closed == 1
 
 
 def test_writes_are_not_forwarded_again_to_a_leader_that_was_only_slow():

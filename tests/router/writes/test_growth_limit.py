@@ -67,7 +67,7 @@ def test_a_write_that_exceeds_the_room_is_refused_alone() -> None:
 
 
 def test_a_follower_forwards_only_what_its_leader_accepts() -> None:
-    """A leader that reports no room at all, as older releases do, gets nothing."""
+    """A leader that reports no room at all gets nothing."""
     harness = RouterHarness()
     harness.follow()
     harness.router.peer_refuses_writes("n2", FULL.message, 0)
