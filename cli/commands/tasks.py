@@ -50,7 +50,7 @@ def _open(admin: Admin, timeout: float | None, *, in_steps: bool = False) -> Ite
 
 def _warn_of_unserved(app: Tasks, queue: str | None = None, name: str | None = None) -> None:
     """Name the queued tasks that no worker serves, of `queue` and with `name` if those are given."""
-    with suppress(RaftkvError):  # an older cluster, or a user without the permission
+    with suppress(RaftkvError):  # a user without the permission
         for one in read_backlog(Resolver(app.source, "Tasks").client(), [queue] if queue else []):
             if not one.served and name in (None, one.name):
                 print_line(
