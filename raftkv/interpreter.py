@@ -23,3 +23,14 @@ def python_executable() -> str:
     raise FileNotFoundError(
         f"sys.executable is {sys.executable!r}, which is not Python; set it to an interpreter of the same version"
     )
+
+
+def child_command(module: str, *python_arguments: str) -> list[str]:
+    """Return the command that calls `main` of `module` in a new process, as Python does with `python_arguments`.
+
+    Raises:
+        FileNotFoundError: there is no interpreter.
+    """
+    if flag := getattr(sys, "raftkv_child_flag", None):  # see `raftkv.pyinstaller`
+        return [sys.executable, flag, module]
+    return [python_executable(), *python_arguments]

@@ -31,7 +31,7 @@ import msgspec
 
 from raftkv.codec.resp import encode_reply
 from raftkv.events import event_logger
-from raftkv.interpreter import python_executable
+from raftkv.interpreter import child_command
 from raftkv.kv.commands.functions import CallFunction
 from raftkv.kv.libraries import MAX_FUNCTIONS, Function
 from raftkv.kv.replies import CommandError, Failure, Reply, SetReply, Simple
@@ -320,7 +320,8 @@ class LuaProcess:
         arguments = (Path(lupa.origin).parent.parent, self._memory_bytes, self._redis_version, os.getpid())
         inherited = {name: value for name, value in os.environ.items() if name.startswith(_LOADER_VARIABLES)}
         try:
-            command = [*_child_command(), *map(str, arguments)]
+            command = child_command("raftkv.lua.child", "-I", "-S", str(Path(__file__).with_name("child.py")))
+            command += map(str, arguments)
             self._pipes = Pipes()
         except OSError as error:
             self._abort(f"the leader cannot start the Lua process ({error})")
@@ -421,13 +422,6 @@ class LuaProcess:
 
 def _line(data: bytes) -> str:
     return data.decode("utf-8", "replace").replace("\r", " ").replace("\n", " ")
-
-
-def _child_command() -> list[str]:
-    """Return the command that runs child.py. Raises `OSError` if there is none."""
-    if flag := getattr(sys, "raftkv_lua_flag", None):  # see `raftkv.pyinstaller`
-        return [sys.executable, flag]
-    return [python_executable(), "-I", "-S", str(Path(__file__).with_name("child.py"))]
 
 
 def _reply_of(value: Any, depth: int = 1) -> Reply:

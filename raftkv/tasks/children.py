@@ -24,7 +24,7 @@ import msgspec
 
 from raftkv.embedded.run import connect_to_node
 from raftkv.errors import RaftkvError
-from raftkv.interpreter import python_executable
+from raftkv.interpreter import child_command
 from raftkv.tasks import child, guard
 from raftkv.tasks.attempt import Attempt, AttemptEnd
 
@@ -46,7 +46,7 @@ class Guard:
         if sys.platform == "win32" or (self._process is not None and self._process.poll() is None):
             return
         self.close()
-        command = [python_executable(), "-I", "-S", guard.__file__]
+        command = child_command(guard.__name__, "-I", "-S", guard.__file__)
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, start_new_session=True)
         for each in self._children:
             self._send(b"+", each)

@@ -1,6 +1,7 @@
 """An embedded node in a host that is short of descriptors, has closed its streams, or is not the `python` command."""
 
 import os
+import runpy
 import shutil
 import signal
 import socket
@@ -11,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.interpreter import python_executable
+import raftkv
+from raftkv.interpreter import child_command, python_executable
 from raftkv.net.loopback import HOST, Ports
 from tests.waiting import DEADLINE_SECONDS, run_program, wait_until
 
@@ -39,6 +41,18 @@ def test_a_frozen_application_is_never_started_as_python(monkeypatch):
     monkeypatch.setattr(sys, "frozen", True, raising=False)
     with pytest.raises(FileNotFoundError):
         python_executable()
+
+
+@pytest.mark.parametrize("module", ["backup.child", "continuous.worker", "lua.child", "tasks.guard"])
+def test_a_frozen_application_stands_in_for_each_child_process(monkeypatch, module):
+    hook, calls = str(Path(raftkv.__file__).parent / "pyinstaller" / "rthooks" / "run_child.py"), []
+    monkeypatch.setattr(sys, "raftkv_child_flag", None, raising=False)
+    monkeypatch.setattr(f"raftkv.{module}.main", lambda *arguments: calls.append(arguments))
+    runpy.run_path(hook)
+    monkeypatch.setattr(sys, "argv", [*child_command(f"raftkv.{module}", "-I"), "argument"])
+    with pytest.raises(SystemExit):
+        runpy.run_path(hook)
+    assert calls == [("argument",)]
 
 
 @pytest.mark.long
