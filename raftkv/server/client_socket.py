@@ -15,7 +15,6 @@ import secrets
 import socket
 import stat
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -23,6 +22,7 @@ from typing import Final
 
 from raftkv.errors import StorageError
 from raftkv.net.unix import SOCKET_NAME, client_socket_in, unix_address
+from raftkv.storage.disk import temp_directory
 
 if sys.platform != "win32":
     import fcntl
@@ -33,7 +33,7 @@ _TEMPORARY: Final = "raftkv-" + "[0-9a-f]" * 16
 
 def temporary_socket_path() -> Path:
     """Return a new path for a socket in a temporary folder, which does not exist yet."""
-    return Path(tempfile.gettempdir(), f"raftkv-{secrets.token_hex(8)}", SOCKET_NAME)
+    return Path(temp_directory(), f"raftkv-{secrets.token_hex(8)}", SOCKET_NAME)
 
 
 @contextmanager

@@ -7,14 +7,12 @@ unlocked directory with such a name was left by a killed process, and the next e
 from __future__ import annotations
 
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from raftkv.errors import StorageError
-from raftkv.storage.disk import OsDisk, make_private_directory, temp_directory
+from raftkv.storage.disk import IN_MEMORY, OsDisk, make_private_directory, temp_directory
 from raftkv.storage.wal.wal import LOCK_PATH
 
-IN_MEMORY: Final = Path("/dev/shm")
 LEAST_BYTES: Final = 1 << 30
 """The free space required of `IN_MEMORY`. With less, the system's temporary directory is used instead."""
 PREFIX: Final = "raftkv-in-memory-"

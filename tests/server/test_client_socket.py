@@ -2,6 +2,7 @@
 
 import socket
 import tempfile
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,3 +24,9 @@ def test_the_next_node_removes_only_the_folder_of_a_killed_one(tmp_path, monkeyp
                 left.bind(address)
         with bound_socket(new):
             assert set(tmp_path.iterdir()) == {path.parent for path in (running, starting, foreign, new)}
+
+
+def test_without_a_temporary_directory_the_socket_is_in_memory(monkeypatch):
+    """A container with a read-only root has none."""
+    monkeypatch.setattr(tempfile, "gettempdir", Mock(side_effect=FileNotFoundError))
+    assert temporary_socket_path().is_relative_to("/dev/shm")

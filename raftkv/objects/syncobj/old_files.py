@@ -20,6 +20,7 @@ from pysyncobj.journal import APP_NAME, createJournal
 
 from raftkv.errors import InvalidRequest
 from raftkv.objects.syncobj.signed_pickle import Kind, unpickle
+from raftkv.storage.disk import temp_directory
 
 _BEFORE_ALL: Final = 1
 """The index of the entry with which every PySyncObj log begins."""
@@ -125,7 +126,7 @@ def _entries(journal: Path) -> list[tuple[bytes, int, int]]:
     with journal.open("rb") as file:
         if file.read(len(APP_NAME)) != APP_NAME:
             raise InvalidRequest(f"{journal} is not a PySyncObj journal")
-    with tempfile.TemporaryDirectory() as directory:
+    with tempfile.TemporaryDirectory(dir=temp_directory()) as directory:
         found = createJournal(shutil.copy(journal, directory))
         try:
             return list(found[:])
