@@ -44,6 +44,46 @@ signal.signal(signal.SIGTERM, lambda *_: None)
 signal.signal(signal.SIGTERM, signal.SIG_DFL)
 write_and_terminate()
 """
+AFTER_AN_EVENT_LOOP = """
+from raftkv.native import signal_action
+async def main():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, print)
+{start}
+asyncio.run(main())
+while not signal_action(signal.SIGTERM):
+    time.sleep(0.01)
+write_and_terminate()
+"""
+INSIDE_A_LOG_CALL = """
+import logging
+logging.basicConfig(level=logging.INFO)
+node.start().client.wait_for_backup()
+node.client.incr("runs")
+with logging.root.handlers[0].lock:
+    signal.raise_signal(signal.SIGTERM)
+time.sleep(60)
+"""
+BEFORE_THE_END = """
+import atexit
+node.start().client.wait_for_backup()
+node.client.incr("runs")
+atexit.register(os._exit, 0)
+signal.raise_signal(signal.SIGTERM)
+"""
+SKIPPING_FAILURES = """
+from raftkv.embedded import sigterm
+stopped = threading.Event()
+kill, sigterm._kill = sigterm._kill, stopped.set
+counter = raftkv.ReplicatedCounter(node.start(), "runs")
+counter.add()
+signal.raise_signal(signal.SIGTERM)
+stopped.wait()
+threading.Timer(0.2, kill).start()
+try:
+    counter.add()
+finally:
+    os._exit(0)
+"""
 
 
 @pytest.fixture
@@ -96,8 +136,16 @@ def test_a_program_without_history_is_backed_up_at_its_exit(backups):
         (f"{IN_THREAD}write_and_terminate()", False),
         (AS_UVICORN, False),
         (UNDER_A_HANDLER.format(start="node.start()"), False),
+        (AFTER_AN_EVENT_LOOP.format(start="node.start()"), False),
+        (AFTER_AN_EVENT_LOOP.format(start=IN_THREAD), False),
+        (INSIDE_A_LOG_CALL, False),
+        (BEFORE_THE_END, False),
+        (SKIPPING_FAILURES, False),
     ],
-    ids=["main thread", "shared", "another thread", "asyncio", "after the program's handler"],
+    ids=[
+        *("main thread", "shared", "another thread", "asyncio", "after the program's handler", "after an event loop"),
+        *("another thread and an event loop", "inside a log call", "before the end", "later calls do not fail at once"),
+    ],
 )
 def test_sigterm_kills_only_after_the_last_upload(backups, ending, shared):
     assert run(backups, ending, SELDOM | {"shared": shared}).returncode == -signal.SIGTERM
@@ -108,6 +156,17 @@ def test_sigterm_kills_only_after_the_last_upload(backups, ending, shared):
 def test_a_later_handler_of_the_program_outlives_the_node(backups, start):
     ending = "signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))\nnode.close()\nsignal.raise_signal(signal.SIGTERM)"
     assert run(backups, start + ending).returncode == 7
+
+
+def test_a_native_handler_of_the_host_stays(backups):
+    ending = """
+import ctypes
+c_library = ctypes.CDLL(None)
+c_library.signal(signal.SIGTERM, c_library["_exit"])
+node.start()
+signal.raise_signal(signal.SIGTERM)
+"""
+    assert run(backups, ending).returncode == signal.SIGTERM
 
 
 def test_the_last_close_removes_the_handler(tmp_path, backups):
@@ -194,6 +253,26 @@ unclosed.write(str(node.client.incr("runs")))
     done = run(backups, ending)
     assert (done.returncode, "BackupError" in done.stderr) == (1, True)
     assert backups.with_suffix(".txt").read_text() == "1"
+
+
+def test_a_forked_child_of_multiprocessing_serves_its_threads_and_fails_with_its_last_upload(backups):
+    ending = """
+import multiprocessing
+def write_late():
+    threading.main_thread().join()
+    uploader.FINISH_S = 0.3
+    os.rename(sys.argv[3], sys.argv[3] + ".away")
+    print(node.client.incr("runs"))
+def work():
+    node.start()
+    threading.Thread(target=write_late).start()
+child = multiprocessing.get_context("fork").Process(target=work)
+child.start()
+child.join()
+print(child.exitcode)
+"""
+    done = run(backups, ending)
+    assert (done.stdout.split(), "BackupError" in done.stderr) == (["1", "1"], True)
 
 
 def test_a_node_process_exits_with_1_after_a_failed_upload(tmp_path, backups):

@@ -7,21 +7,19 @@ extension module, which starts with new variables.
 
 from __future__ import annotations
 
-import ctypes
 import importlib.machinery
 import importlib.util
 import os
 import sys
 import tempfile
-from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
 from raftkv.errors import StorageError
+from raftkv.native import memory_file, skip_exit_handlers
 from raftkv.storage.state.binding import require_rocksdb
 
 _EXTENSION = "rocksdict.rocksdict"
-_MFD_CLOEXEC = 1
 _current: ModuleType | None = None
 _used_by: int | None = None
 """The process that has opened a database with `_current`."""
@@ -52,7 +50,7 @@ def usable_rocksdict() -> ModuleType:
 
 def _load_copy() -> ModuleType:
     image = Path(sys.modules[_EXTENSION].__file__ or "").read_bytes()
-    if (descriptor := _memory_file()) >= 0:  # the temporary directory may forbid executable files
+    if (descriptor := memory_file(b"rocksdict")) >= 0:  # the temporary directory may forbid executable files
         # The descriptor stays open, because the loader identifies libraries by their paths.
         path = f"/proc/self/fd/{descriptor}"
         Path(path).write_bytes(image)
@@ -60,12 +58,6 @@ def _load_copy() -> ModuleType:
     with tempfile.NamedTemporaryFile(suffix=".so") as file:
         Path(file.name).write_bytes(image)
         return _load(file.name)
-
-
-def _memory_file() -> int:
-    """Return the descriptor of a new file in memory, or -1. Portable builds of Python lack `os.memfd_create`."""
-    create = getattr(ctypes.CDLL(None), "memfd_create", None) if sys.platform == "linux" else None
-    return -1 if create is None else int(create(b"rocksdict", _MFD_CLOEXEC))
 
 
 def _load(path: str) -> ModuleType:
@@ -76,11 +68,9 @@ def _load(path: str) -> ModuleType:
 
 
 def _skip_exit_handler() -> None:
-    """RocksDB's exit handler would wait for the parent's threads. Handlers run newest first, so `_exit` precedes it."""
+    """RocksDB's exit handler would wait for the parent's threads, or crash the child after its work is done."""
     if _used_by is not None:
-        with suppress(AttributeError):  # without on_exit, the child crashes at exit, after its work is done
-            c_library = ctypes.CDLL(None)
-            c_library.on_exit(c_library._exit, None)
+        skip_exit_handlers()
 
 
 if hasattr(os, "register_at_fork"):

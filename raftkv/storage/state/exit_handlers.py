@@ -8,37 +8,19 @@ needed, because the next start replays the log. Other calls may crash, so uWSGI 
 from __future__ import annotations
 
 import atexit
-import ctypes
-import sys
-from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 from weakref import WeakSet
 
 from raftkv.forks import per_process
+from raftkv.native import exit_time, finalize_uwsgi_first, keep_forever
 
 _stores: Final[WeakSet[object]] = WeakSet()
 
 
 @per_process
-def _exit_time() -> ctypes.c_int64:
-    """Return a variable that C's `time` sets at exit. A Python callback would crash where Python has ended by then."""
-    variable = ctypes.c_int64()
-    keep_forever(variable)
+def _exit_time() -> Any:
     finalize_uwsgi_first()
-    with suppress(AttributeError):  # the C library exports no such function
-        c_library = ctypes.CDLL(None)
-        c_library["__cxa_atexit"](c_library.time, ctypes.byref(variable), None)
-    return variable
-
-
-def finalize_uwsgi_first() -> None:
-    """Under uWSGI, repeat its exit handler for Python ahead of those registered so far. Only its first call acts."""
-    uwsgi = sys.modules.get("uwsgi")
-    if uwsgi is not None:
-        with suppress(AttributeError):  # it is another module of that name, or the C library has no such function
-            if "skip-atexit-teardown" not in uwsgi.opt:  # Python would live on, and run `uwsgi.atexit` each time
-                c_library = ctypes.CDLL(None)
-                c_library["__cxa_atexit"](c_library.uwsgi_python_atexit, None, None)
+    return exit_time()
 
 
 def watch(store: object) -> None:
@@ -57,8 +39,3 @@ def _keep_stores() -> None:
 def have_run() -> bool:
     """Return whether they have run since `watch`."""
     return bool(_exit_time().value)
-
-
-def keep_forever(value: object) -> None:
-    """Keep `value` from being freed, even when Python is finalized."""
-    ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))

@@ -47,7 +47,9 @@ from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageE
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import ROW_KEYS, Part, Ranges, Writes
+from raftkv.native import keep_forever
 from raftkv.storage.descriptors import StoreLacksDescriptors, is_shortage
+from raftkv.storage.disk import temp_directory
 from raftkv.storage.state import blob_files, checkpoints, exit_handlers
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.churned_ranges import MAX_ROW_BYTES, ChurnedRanges, KnownRows, Row, collection_of
@@ -374,7 +376,7 @@ class RocksStore:
 
     def close(self) -> None:
         if exit_handlers.have_run():
-            exit_handlers.keep_forever(self._database)
+            keep_forever(self._database)
             return
         self._reclaimer.stop()
         with self._writing:
@@ -772,7 +774,7 @@ class RocksEngine:
     def _listed_files(self, directory: Path) -> set[str]:
         """Open links to the store's files, because rocksdict rewrites its own settings even in read-only mode."""
         try:
-            with tempfile.TemporaryDirectory() as links:
+            with tempfile.TemporaryDirectory(dir=temp_directory()) as links:
                 for name in filter(self.portable, os.listdir(directory)):
                     Path(links, name).symlink_to(directory.absolute() / name)
                 with contextlib.closing(_open(Path(links), _INSPECTING, read_only=True)) as database:
