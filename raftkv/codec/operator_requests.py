@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from raftkv.codec.recovery import BackupChoice, ClusterId, Holding, Natural, Reach, Recovery, Seen
+from raftkv.codec.recovery import BackupChoice, ClusterId, Holding, Plan, Recovery, Seen
 from raftkv.errors import ProtocolError
 from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.kv.shards.state import Group
@@ -57,10 +57,13 @@ class Description(Reply, frozen=True, tag=33):
         is_member: a committed configuration lists it as a voter or standby.
         status: what its /readyz says.
         is_server: it can be held. Otherwise a program owns it, or it restores backups by itself.
-        recovery: the last one in which it has taken part. It `is_held` for that, or that may be `is_finished`.
+        recovery: the last one in which it has taken part. It `is_held` for that, or that may be `is_finished`,
+            which means reported by a command, or abandoned.
         progress: how much of the source it has loaded, and the total, while it begins an epoch.
         failure: why it has failed to begin it.
         is_backup_to_stored: `backup_to` is the cluster's stored setting, and not its own.
+        is_complete: it runs in the epoch of `recovery`, and the nodes have completed that.
+        waits_for: what keeps it from beginning or completing `recovery`.
     """
 
     name: NodeId
@@ -82,6 +85,8 @@ class Description(Reply, frozen=True, tag=33):
     progress: tuple[int, int] | None = None
     failure: str = ""
     is_backup_to_stored: bool = False
+    is_complete: bool = False
+    waits_for: str = ""
 
     @property
     def seen(self) -> Seen:
@@ -104,7 +109,7 @@ class BackupEnd(Reply, frozen=True, tag=35):
 
 
 class Hold(Request, frozen=True, tag=36):
-    """Takes the node out of its cluster, if it is still as `seen`. It joins `recovery` once that `has_begun`."""
+    """Takes the node out of its cluster, if it is still as `seen`. It joins `recovery` once that has begun."""
 
     recovery: Recovery
     seen: Seen
@@ -116,26 +121,25 @@ class Release(Request, frozen=True, tag=37):
     id: ClusterId
 
 
-class Begin(Request, frozen=True, tag=38):
-    """Lets the first node of the recovery `id` begin the epoch, if its log still has this `reach`.
-
-    Its numbers continue above `highest_index`. It continues the log in `backup`, and if `uses_backup`, restores it.
-    The operator knows that the nodes in `silent` do not answer.
-    """
-
-    id: ClusterId
-    reach: Reach
-    highest_index: Natural
-    backup: BackupChoice | None
-    uses_backup: bool
-    silent: tuple[NodeId, ...] = ()
-
-
 class Finish(Request, frozen=True, tag=39):
-    """Records that `recovery` is complete. Before that, one that `is_for_leader` has the roles and the backup checked."""
+    """Records that a command has reported `recovery`. One that `is_for_leader` has the roles and the backup checked."""
 
     recovery: Recovery
     is_for_leader: bool = False
+
+
+class Recover(Request, frozen=True, tag=40):
+    """Has the first node of `recovery` record `plan`, if it is still as seen there. The nodes do all the rest."""
+
+    recovery: Recovery
+    plan: Plan
+
+
+class DeclareLost(Request, frozen=True, tag=41):
+    """Lets the recovery `id`, which has begun, complete without the nodes `names`."""
+
+    id: ClusterId
+    names: tuple[NodeId, ...]
 
 
 class ReadSettings(Request, frozen=True, tag=64):
@@ -193,7 +197,8 @@ class Unmarked(Reply, frozen=True, tag=69):
 
 
 _Settings = ReadSettings | SettingsReport | CheckSettings | StoreSettings | MarkMoved | Unmarked
-_Message = Done | Failed | Describe | Description | ReadBackup | BackupEnd | Hold | Release | Begin | Finish | _Settings
+_Recoveries = Describe | Description | ReadBackup | BackupEnd | Hold | Release | Finish | Recover | DeclareLost
+_Message = Done | Failed | _Recoveries | _Settings
 _decoder: msgspec.msgpack.Decoder[_Message] = msgspec.msgpack.Decoder(_Message)
 
 

@@ -75,6 +75,7 @@ class Recovery(Struct, frozen=True, array_like=True):
         asked: what the command was asked to restore; empty for `raftkv recover`.
         has_begun: `first` has begun the epoch, and has set the remaining fields from its former configuration.
         absent: the peer addresses of the former members that do not take part.
+        awaited: the nodes that must still become members before the recovery is complete.
     """
 
     id: ClusterId
@@ -88,3 +89,21 @@ class Recovery(Struct, frozen=True, array_like=True):
     voters: tuple[NodeId, ...] = ()
     standbys: tuple[NodeId, ...] = ()
     absent: dict[NodeId, str] = {}
+    awaited: tuple[NodeId, ...] = ()
+
+
+class Plan(Struct, frozen=True, array_like=True):
+    """All that the first node of a recovery needs to begin it without the command.
+
+    Attributes:
+        seen: what the operator saw of each node that takes part.
+        highest_index: the new epoch's numbers continue above it.
+        backup: the new epoch continues the log there, and if `uses_backup`, restores it.
+        silent: the peer addresses at which the operator knows that no node answers.
+    """
+
+    seen: dict[NodeId, Seen]
+    highest_index: Natural
+    backup: BackupChoice | None
+    uses_backup: bool
+    silent: dict[NodeId, str] = {}

@@ -149,6 +149,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         backup_location_hashes: Nodes with the same `backup_to` have one of these in common. Empty without that
             setting.
         backup_fault: On the leader, why its backup settings need the operator.
+        unfinished_recovery: What the recovery or restore that began its epoch still waits for.
     """
 
     name: str
@@ -186,6 +187,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     backup_location_hashes: list[str] = []
     outgrown: str = ""
     backup_fault: str = ""
+    unfinished_recovery: str = ""
 
 
 class Step(Struct, frozen=True):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Collection, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager
 from pathlib import Path
 
 from raftkv.errors import StorageError
@@ -77,8 +77,9 @@ class _ScratchDisk(EphemeralDisk):
         except OSError as error:
             raise storage_error("open", path, error) from error
 
-    def deferred_free(self, paths: Collection[str]) -> AbstractContextManager[None]:
-        return nullcontext()  # it would open the originals for writing
+    @contextmanager
+    def deferred_free(self, paths: Collection[str]) -> Iterator[None]:
+        yield  # the real one would open the originals for writing
 
 
 class _LinkedFile(OsFile):

@@ -7,13 +7,14 @@ import msgspec
 
 from raftkv.codec.envelope import wrap
 from raftkv.codec.operator_requests import (
-    Begin,
+    DeclareLost,
     Description,
     Hold,
+    Recover,
     decode_operator_message,
     encode_operator_message,
 )
-from raftkv.codec.recovery import BackupChoice, Holding, Reach, Recovery, Seen
+from raftkv.codec.recovery import BackupChoice, Holding, Plan, Reach, Recovery, Seen
 from raftkv.errors import Corrupt, ProtocolError
 from raftkv.server.recovery.record import MAGIC, RECORD_PATH, VERSION, Record, Stage, load_record
 from raftkv.sim.env.disk import SimDisk
@@ -42,15 +43,17 @@ def run(data):
 
 
 def seeds():
-    """Return a record, two requests and a reply."""
+    """Return a record, three requests and a reply."""
     reach = Reach(1, 2, 3)
     recovery = Recovery(b"r" * 16, 2, 1_000, "n1", {"n1": "a:1", "n2": "b:1"}, ("n3",), absent={"n3": "c:1"})
+    plan = Plan({"n1": Seen(7, reach)}, 3, BackupChoice("s3://backups/raftkv", at_place=(3, None)), True, {"n3": "c:1"})
     messages = (
         Hold(recovery, Seen(7, reach)),
-        Begin(recovery.id, reach, 3, BackupChoice("s3://backups/raftkv", at_place=(3, None)), True),
+        Recover(recovery, plan),
+        DeclareLost(recovery.id, ("n2",)),
         Description("n1", b"c" * 16, Holding(b"c" * 16, b"c" * 16, b"f" * 16, reach), recovery=recovery),
     )
-    record = msgspec.msgpack.encode(Record(recovery, Stage.HELD))
+    record = msgspec.msgpack.encode(Record(recovery, Stage.HELD, plan))
     return [b"\0" + record, *(b"\1" + encode_operator_message(one) for one in messages)]
 
 

@@ -12,10 +12,12 @@ from raftkv.codec.operator_requests import Description
 from raftkv.codec.recovery import Seen
 from raftkv.kv.restore import highest_number
 from raftkv.server.operator_requests import OperatorRequests
-from raftkv.server.recovery import held, replacement, requests
+from raftkv.server.recovery import absent, beginning, completion, held, record, replacement, requests
 from raftkv.server.recovery.record import Stage
 from raftkv.server.recovery.survivor import SurvivorData
+from raftkv.server.startup import data_directory
 from raftkv.sim.env.disk import Survival
+from raftkv.storage import scratch_copy
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.mutants.server_sim import MUTANT_VARIABLE, SimulatedServers
@@ -82,17 +84,7 @@ def silent_voters_count_as_lost(patch):
 @in_disaster(rules.SPARES_CLUSTER, "cut-off return")
 def a_hold_trusts_the_survey(patch):
     """A node is held although it has found a leader since it was asked."""
-    hold, describe = requests.RecoveryRequests._hold, requests.RecoveryRequests._description
-
-    async def trusting(self, request):
-        now = replace(describe(self), leader="")
-        self._description = lambda: now
-        try:
-            return await hold(self, replace(request, seen=now.seen))
-        finally:
-            del self._description
-
-    patch.setattr(requests.RecoveryRequests, "_hold", trusting)
+    patch.setattr(requests.RecoveryRequests, "_check_hold", lambda self, now, recovery, seen: None)
 
 
 @in_disaster(rules.ONE_EPOCH, "all rival")
@@ -116,13 +108,15 @@ def earlier_attempts_are_ignored(patch):
     patch.setattr(decision.Survey, "holds", property(lambda self: {}))
 
 
-@plant(
-    rules.ONE_EPOCH,
-    by=Checks((test_decision.test_the_first_node_of_an_earlier_attempt_is_held_and_released_before_the_others,)),
-)
-def nodes_are_held_in_any_order(patch):
-    """The evidence of an earlier attempt is overwritten before its first node is stopped."""
-    patch.setattr(decision, "hold_order", lambda survey, first: sorted(survey.answers))
+@plant(rules.ONE_EPOCH, by=Checks((test_decision.test_no_node_is_taken_from_an_attempt_whose_first_node_answers,)))
+def a_hold_counts_only_if_its_first_node_is_silent(patch):
+    """A node is taken from an attempt that its first node has only just recorded."""
+    holds = decision.Survey.holds.fget
+
+    def with_silent_first(survey):
+        return {id_: one for id_, one in holds(survey).items() if one.first not in survey.answers}
+
+    patch.setattr(decision.Survey, "holds", property(with_silent_first))
 
 
 @in_disaster(rules.KEEPS_WRITES, "unlisted none")
@@ -132,7 +126,7 @@ def an_unlisted_member_is_overlooked(patch):
     async def nothing(*arguments):
         pass
 
-    patch.setattr(held, "check_all_asked", nothing)
+    patch.setattr(beginning, "check_all_asked", nothing)
 
 
 @in_disaster(rules.KEEPS_WRITES, "behind none")
@@ -210,14 +204,70 @@ def an_interrupted_exchange_is_deleted(patch):
 @in_disaster(rules.COMPLETES, "majority none")
 def a_hold_is_not_obeyed(patch):
     """A node that was held runs its former epoch again."""
-    load = requests.load_record
-    patch.setattr(requests, "load_record", lambda disk: (record := load(disk)) and replace(record, stage=Stage.ENTERED))
+    load = record.load_record
+    patch.setattr(record, "load_record", lambda disk: (found := load(disk)) and replace(found, stage=Stage.ENTERED))
+
+
+@plant(rules.COMPLETES, by=Checks((test_decision.test_only_the_same_command_finishes_a_recent_recovery,)))
+def an_interrupted_recovery_is_not_followed(patch):
+    """The repeated command refuses, because the first node leads."""
+    patch.setattr(decision, "unfinished", lambda survey, asked, now_ms: None)
 
 
 @in_disaster(rules.COMPLETES, "majority command-crash")
-def an_interrupted_recovery_is_not_finished(patch):
-    """The repeated command refuses, because the first node leads."""
-    patch.setattr(decision, "unfinished", lambda survey, asked, now_ms: None)
+def a_held_node_waits_for_the_command(patch):
+    """It joins only after a command has told it that the epoch has begun."""
+    epoch_of = held.HeldPhase._epoch_of
+    patch.setattr(
+        held.HeldPhase, "_epoch_of", lambda self, node: (self.recovery.has_begun and epoch_of(self, node)) or None
+    )
+
+
+@in_disaster(rules.COMPLETES, "majority both-crash")
+def the_plan_ends_with_the_process(patch):
+    """The first node gives up after a restart."""
+    wait = requests.RecoveryRequests.wait_while_held
+
+    async def forgetting(self):
+        if not self._plans and (found := self._file.load()) and found.plan:
+            self._file.store(replace(found, plan=None))
+        return await wait(self)
+
+    patch.setattr(requests.RecoveryRequests, "wait_while_held", forgetting)
+
+
+@in_disaster(rules.FAILS_CHECKS, "majority straggler")
+def a_recovery_awaits_no_node(patch):
+    """It counts as complete while its first node is the only voter."""
+    patch.setattr(completion.Completion, "_awaited", lambda self, recovery: [])
+
+
+@in_disaster(rules.ASKS_MEMBERS, "moved working")
+def members_are_compared_by_name(patch):
+    """A member is not asked if a node with its name takes part at another address."""
+
+    def by_name(former, peers):
+        return {one.id: one.peer_address for one in former.members if one.id not in peers}
+
+    patch.setattr("raftkv.server.recovery.epoch.absent_members", by_name)
+
+
+@in_disaster(rules.STOPS_MAJORITY, "moved cut-off")
+def a_namesake_is_dialed_under_its_own_name(patch):
+    """It refuses the handshake before it has learned of the new epoch."""
+    patch.setattr(absent, "replace", lambda hello, node: hello)
+
+
+@in_disaster(rules.STAYS_STOPPED, "cut-off none")
+def a_superseded_node_starts_again(patch):
+    """The mark of the later epoch is ignored."""
+    patch.setattr(data_directory, "why_superseded", lambda settings, disk: "")
+
+
+@plant("reader-changes-nothing", by=in_directory(test_offline_recover.test_showing_repairs_nothing))
+def a_reader_writes_through_its_links(patch):
+    """The temporary copy opens the original files for writing."""
+    patch.delattr(scratch_copy._ScratchDisk, "open")
 
 
 @in_disaster(rules.STOPS_MAJORITY, "cut-off none")

@@ -87,10 +87,15 @@ def test_the_silent_first_node_of_an_earlier_attempt_may_have_begun():
         decision.release_order(found, RECOVERY, ())
 
 
-def test_the_first_node_of_an_earlier_attempt_is_held_and_released_before_the_others():
+def test_no_node_is_taken_from_an_attempt_whose_first_node_answers():
+    """That node may have recorded the plan just after its answer."""
+    with pytest.raises(Unavailable, match="--cancel"):
+        decision.check_nodes(survey(node("n1", data()), node("n2", is_held=True, recovery=RECOVERY), node("n3")), ())
+
+
+def test_the_first_node_of_an_attempt_is_released_before_the_others():
     earlier = replace(RECOVERY, first="n3")
     found = survey(*(node(name, is_held=True, recovery=earlier) for name in ("n1", "n2", "n3")))
-    assert decision.hold_order(found, "n2") == ["n3", "n2", "n1"]
     assert decision.release_order(found, earlier, ()) == ["n3", "n1", "n2"]
 
 
@@ -152,6 +157,7 @@ def test_only_the_same_command_finishes_a_recent_recovery():
     assert decision.unfinished(survey(first, held), "", late_ms) == first.recovery
     assert decision.unfinished(survey(first, held), "another restore", 2_000) is None
     assert decision.unfinished(survey(first), "", late_ms) is None
+    assert decision.unfinished(survey(replace(first, waits_for="n2")), "", late_ms) == first.recovery
     assert decision.unfinished(survey(replace(first, is_finished=True)), "", 2_000) is None
 
 

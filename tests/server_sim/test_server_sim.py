@@ -62,6 +62,19 @@ def test_a_recovery_does_not_overlook_a_running_member_that_only_the_backup_name
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("state", ["working", "survivor", "cut-off"])
+def test_a_recovery_at_new_addresses_reaches_the_members_with_the_same_names(state):
+    done = simulate("--script", f"disaster moved {state}", "--seeds", 2)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
+def test_the_checks_fail_until_every_node_has_joined_a_recovery():
+    done = simulate("--script", "disaster majority straggler", "--seeds", 2)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
 def test_a_sharded_cluster_is_recovered_and_restored_one_group_at_a_time():
     done = simulate("--script", "disaster sharded")
     assert done.returncode == 0, done.stdout + done.stderr

@@ -20,7 +20,7 @@ from raftkv_cli.output import json_option
 @online_options
 @click.option("--show", is_flag=True, help="Only show what would be used, and change nothing.")
 @click.option("--ignore-backup", is_flag=True, help="Give up the writes that only the backup has, or may have.")
-@click.option("--cancel", is_flag=True, help="Release the nodes that an interrupted command holds.")
+@click.option("--cancel", is_flag=True, help="End a recovery whose epoch has not begun, and release its nodes.")
 @click.option(
     "--data-dir",
     type=UserPath(exists=True, file_okay=False),
@@ -46,7 +46,8 @@ def recover(
 
     Start all nodes first, the lost ones empty. The command asks them and their backup, shows what it would use, and asks
     for confirmation. Writes that this source lacks are lost. It returns when the cluster is whole and backed up. If it
-    is interrupted, repeat it. It refuses while the cluster has a leader, or a majority with data.
+    is interrupted, the nodes go on; repeat it to follow them. It refuses while the cluster has a leader, or a majority
+    with data.
 
     Revisions and fencing tokens jump ahead, so that none is issued twice. All leases and watches end. Each node keeps
     its earlier data in a subdirectory set-aside-N.

@@ -105,7 +105,7 @@ def run_online(ctx: click.Context, backup: BackupChoice | None, asked: str = "",
         if only_shows and as_json:
             print_json(findings)
         elif findings is None:
-            print_line(f"An earlier command has not finished.{'' if only_shows else ' Finishing it.'}", err=as_json)
+            print_line(f"An earlier command has asked for this.{'' if only_shows else ' Following it.'}", err=as_json)
         else:
             _print_findings(findings, err=as_json)
             if not (only_shows or ctx.params["yes"]):
@@ -118,14 +118,14 @@ def run_online(ctx: click.Context, backup: BackupChoice | None, asked: str = "",
             recovered = asyncio.run(operation.run(confirm))
     except KeyboardInterrupt as error:
         if has_asked:
-            raise Uncertain("the command was interrupted. Repeat it to finish the recovery") from error
+            raise Uncertain("the command was interrupted, and the nodes may go on. Repeat it to follow them") from error
         raise
     if recovered is not None:
         (print_json if as_json else _print_result)(recovered)
 
 
 def cancel_online(ctx: click.Context) -> None:
-    """Release the nodes that an interrupted command holds."""
+    """End a recovery whose epoch has not begun, and release its nodes."""
     released = asyncio.run(_operation(ctx, None, "").cancel())
     if ctx.params["as_json"]:
         print_json({"released": released})

@@ -43,7 +43,11 @@ def examine(admin: Admin, timeout_s: float) -> Diagnosis:
 
 def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
     if isinstance(survey, str):
-        advice = advice_on_connecting(survey, "start the nodes, or correct --server and the credentials")
+        advice = advice_on_connecting(
+            survey,
+            "start the nodes, or correct --server and the credentials. During a recovery the nodes have no client port; "
+            "`raftkv recover --show` says whether one is under way",
+        )
         return {"quorum": [Finding("error", survey, advice)]}
     return {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
 

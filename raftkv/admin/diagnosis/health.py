@@ -6,7 +6,7 @@ import msgspec
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.backup_lag import backup_fault
-from raftkv.admin.diagnosis.checks import trouble_of, unconfirmed_restore
+from raftkv.admin.diagnosis.checks import trouble_of, unconfirmed_restore, unfinished_recovery
 from raftkv.admin.diagnosis.groups import cluster_errors, settled, survey_groups
 from raftkv.admin.diagnosis.survey import Survey, full_nodes, survey_quorum
 from raftkv.admin.sharding.groups import find_groups
@@ -14,7 +14,8 @@ from raftkv.errors import RaftkvError
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The result of `raftkv health`. `healthy` means that the cluster has a quorum and no `backup_fault`."""
+    """The result of `raftkv health`. `healthy` means that the cluster has a quorum, no unfinished recovery and
+    no `backup_fault`."""
 
     healthy: bool
     summary: str
@@ -80,7 +81,8 @@ def _group_health(survey: Survey | str) -> Health:
     if survey.no_quorum:
         summary = f"unhealthy: no quorum: {survey.no_quorum}"
     of_group = status.shards.refusal.replace(f"group {status.shards.group}", "it") if status.shards else ""
-    if refusal := survey.split or rival or of_group or survey.backup_fault:
+    recovering = recovery.problem if (recovery := unfinished_recovery(survey)) and not survey.no_quorum else ""
+    if refusal := survey.split or rival or recovering or of_group or survey.backup_fault:
         summary = f"unhealthy: {refusal}"
     return Health(
         not (survey.no_quorum or refusal), summary, status.leader, status.voters, status.counting_voters, problems

@@ -3,5 +3,5 @@
 - `decision`: who takes part, which source is chosen, and when the command refuses. It is pure.
 - `survey`: asks the nodes and the backups.
 - `findings`: the words in which the operator sees the result.
-- `operation`: holds the nodes, begins the epoch, and waits until the cluster is whole.
+- `operation`: asks one node to begin the epoch, and watches until the cluster is whole.
 """

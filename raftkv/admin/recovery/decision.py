@@ -6,6 +6,7 @@ Invariants:
 - None begins while silent nodes could be a cluster, unless the operator has declared them lost.
 - The source is the newest data that was found, unless the operator has named a moment or a log.
 - The data of two clusters is never compared.
+- No attempt takes the nodes of another whose first node could still begin it, unless that node is declared lost.
 
 A refusal is `Unavailable` if it may end by itself, and otherwise `InvalidRequest`.
 """
@@ -24,7 +25,7 @@ from raftkv.raft.types import Configuration, NodeId
 from raftkv.recovery.lost_voters import demand_for, unfenced_voters
 
 RESUMES_FOR_MS: Final = 86_400_000
-"""After this long, an epoch for which no node is held counts as an ordinary cluster, even if its command never ended."""
+"""After this long, a complete recovery counts as an ordinary cluster, even if no command has reported it."""
 _OFFLINE: Final = "stop the nodes, and use --data-dir"
 
 
@@ -68,7 +69,7 @@ class Choice:
 
 
 def unfinished(survey: Survey, asked: str, now_ms: int) -> Recovery | None:
-    """Return the recovery that is under way, and that a command which was `asked` for this only has to finish."""
+    """Return the recovery that is under way or unreported, and that a command which was `asked` for this only watches."""
     nodes = survey.answers.values()
     for one in nodes:
         recovery = one.recovery
@@ -81,7 +82,7 @@ def unfinished(survey: Survey, asked: str, now_ms: int) -> Recovery | None:
         if (
             recovery.has_begun
             and has_leader
-            and (is_recent or any(_is_left_behind(other, recovery) for other in nodes))
+            and (is_recent or one.waits_for or any(_is_left_behind(other, recovery) for other in nodes))
         ):
             return recovery
     return None
@@ -113,6 +114,9 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
     for one in nodes:
         if not one.is_server:
             raise InvalidRequest(f"{one.name} is embedded, ephemeral or has restore_if_empty; stop it, or {_OFFLINE}")
+    for hold in survey.holds.values():
+        if hold.first in survey.answers and not hold.has_begun:  # it may have answered before it recorded the plan
+            raise Unavailable(f"{hold.first} has not ended an earlier attempt{cancel}")
     _check_one_cluster(holders)
     if holders and (electors := _electors(holders)):
         raise Unavailable(
@@ -184,15 +188,6 @@ def highest(survey: Survey, backups: Sequence[Backup]) -> Reach:
     reaches = [*(one.seen.reach for one in survey.answers.values()), *(one.holding.reach for one in backups)]
     reaches += [Reach(one.epoch) for one in survey.holds.values()]
     return Reach(max(one.epoch for one in reaches), 0, max(one.index for one in reaches))
-
-
-def hold_order(survey: Survey, first: NodeId) -> list[NodeId]:
-    """Return the order in which the nodes are held.
-
-    The first node of an earlier attempt precedes the others, whose records are the evidence that it may have begun.
-    """
-    earlier = {one.first for one in survey.holds.values()}
-    return sorted(survey.answers, key=lambda name: (name not in earlier, name != first, name))
 
 
 def release_order(survey: Survey, recovery: Recovery, lost: Collection[NodeId]) -> list[NodeId]:

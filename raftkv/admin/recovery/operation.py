@@ -1,6 +1,7 @@
-"""Carries a recovery out: holds the nodes, has one begin the epoch, lets the others join, and checks the result.
+"""Asks the nodes for a recovery, and watches them carry it out.
 
-The command keeps no state. The nodes' records let a repeated command finish what an interrupted one has begun.
+One request, `Recover`, decides it. The command keeps no state, so a repeated command watches what an interrupted one has
+asked for.
 """
 
 from __future__ import annotations
@@ -8,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NoReturn, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -21,8 +22,18 @@ from raftkv.admin.recovery.decision import Choice, Survey
 from raftkv.admin.recovery.findings import Findings, findings_of
 from raftkv.admin.recovery.survey import describe, find_nodes, read_backups
 from raftkv.admin.reporter import SILENT, Reporter
-from raftkv.codec.operator_requests import Begin, Describe, Description, Done, Finish, Hold, Release, Request
-from raftkv.codec.recovery import BackupChoice, Recovery
+from raftkv.codec.operator_requests import (
+    DeclareLost,
+    Describe,
+    Description,
+    Done,
+    Finish,
+    Hold,
+    Recover,
+    Release,
+    Request,
+)
+from raftkv.codec.recovery import BackupChoice, Plan, Recovery
 from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.raft.types import NodeId
 
@@ -31,9 +42,7 @@ _NOTICE_S: Final = 3.0
 _ELECTION_S: Final = 5.0
 """How long a leader may take to notice that it has lost its majority."""
 _REQUEST_S: Final = 10.0
-_REPEAT: Final = "Repeat the command to finish the recovery"
-
-_Result = TypeVar("_Result")
+_REPEAT: Final = "The nodes go on by themselves; repeat the command to follow them"
 
 
 @dataclass(frozen=True)
@@ -78,11 +87,11 @@ class Operation:
     async def run(self, confirm: Callable[[Findings | None], bool]) -> Recovered | None:
         """Return once the cluster is whole and backed up, or None if `confirm` returns False.
 
-        `confirm` is called before anything changes, with None if an earlier command only has to be finished.
+        `confirm` is called before anything changes, with None if an earlier command has asked for the recovery.
 
         Raises:
             InvalidRequest, Unavailable, BackupError: no epoch has begun, and the nodes run as before.
-            Uncertain: the command must be repeated.
+            Uncertain: the recovery may be under way.
         """
         survey, recovery = await self._survey()
         if recovery is None:
@@ -98,7 +107,7 @@ class Operation:
             return None
         recovery = await self._await_epoch(recovery)
         try:
-            return await self._complete(recovery)
+            return await self._await_completion(recovery)
         except (Unavailable, InvalidRequest) as error:
             raise Uncertain(f"{error}. {_REPEAT}") from error
 
@@ -165,71 +174,63 @@ class Operation:
             {name: str(self._ports.cluster[name]) for name in survey.answers},
             tuple(self._wish.lost),
             self._wish.asked,
+            awaited=tuple(sorted(survey.answers)),
         )
-        backup = choice.backup.choice if choice.backup and choice.backup.reader == choice.first else None
-        reach = survey.answers[choice.first].seen.reach
-        begin = Begin(recovery.id, reach, highest.index, backup, choice.uses_backup, tuple(survey.silent))
-        try:
-            for name in decision.hold_order(survey, choice.first):
-                await self._send(name, Hold(recovery, survey.answers[name].seen))
-        except RaftkvError as error:
-            await self._roll_back(recovery, error, may_have_begun=False)
-        try:
-            await self._send(choice.first, begin)
-        except RaftkvError as error:
-            await self._roll_back(recovery, error)
+        plan = Plan(
+            {name: one.seen for name, one in survey.answers.items()},
+            highest.index,
+            choice.backup.choice if choice.backup and choice.backup.reader == choice.first else None,
+            choice.uses_backup,
+            {name: str(self._ports.cluster[name]) for name in survey.silent},
+        )
+        await self._send(choice.first, Recover(recovery, plan))
         return recovery
 
-    async def _roll_back(self, recovery: Recovery, error: RaftkvError, *, may_have_begun: bool = True) -> NoReturn:
-        """Release the nodes, and raise."""
-        others, failures = sorted(recovery.peers.keys() - {recovery.first}), []
-        for name in (recovery.first, *others):
-            try:
-                await self._send(name, Release(recovery.id), _ELECTION_S)
-            except RaftkvError as failure:
-                failures.append(failure)
-                if may_have_begun and name == recovery.first:
-                    break
-        if failures:
-            raise Uncertain(f"{error}. Nodes may still be held: repeat the command, or run `raftkv recover --cancel`")
-        raise Unavailable(f"{error}. No epoch has begun") from error
-
     async def _await_epoch(self, recovery: Recovery) -> Recovery:
-        """Return `recovery` as its first node has begun it."""
+        """Return `recovery` as its first node has begun it. The timeout runs only while that node is silent or waits."""
         if recovery.has_begun:
             return recovery
-        first, reported_s = recovery.first, time.monotonic()
+        first, timeout_s = recovery.first, self._wish.timeout_s
+        active_s = reported_s = time.monotonic()
         with self._reporter.progress(f"preparing {first}") as progress:
             while True:
                 try:
-                    node = await self._retry(lambda: self._ports.ask(first, Describe(), Description), first)
-                except RaftkvError as error:
-                    raise Uncertain(f"{error}. {_REPEAT}") from error
-                if node.recovery is not None and node.recovery.id == node.cluster_id == recovery.id:
-                    return node.recovery
-                if node.progress is None or node.seen.held_for != recovery.id:
-                    reason = node.failure or "it was restarted, or another command has taken it over"
-                    await self._roll_back(recovery, Unavailable(f"{first} has not begun the epoch: {reason}"))
-                progress(*node.progress)
-                if time.monotonic() - reported_s >= self._wish.timeout_s:
-                    reported_s = time.monotonic()
-                    self._reporter.remark(f"{first} is still loading the data")
+                    node = await self._ports.ask(first, Describe(), Description)
+                except RaftkvError as error:  # its port is closed while it reopens its directory
+                    obstacle = f"{first}: {error}"
+                else:
+                    if node.recovery is not None and node.recovery.id == node.cluster_id == recovery.id:
+                        return node.recovery
+                    if node.progress is None or node.seen.held_for != recovery.id:
+                        raise await self._explain_end(recovery, node)
+                    progress(*node.progress)
+                    obstacle = node.waits_for and f"{node.waits_for}; start it, or run `raftkv recover --cancel`"
+                if not obstacle:
+                    active_s = time.monotonic()
+                    if active_s - reported_s >= timeout_s:
+                        reported_s = active_s
+                        self._reporter.remark(f"{first} is still loading the data")
+                elif time.monotonic() - active_s >= timeout_s:
+                    raise Uncertain(f"{obstacle}. {_REPEAT}")
                 await asyncio.sleep(_POLL_S)
+
+    async def _explain_end(self, recovery: Recovery, first: Description) -> RaftkvError:
+        """Return the error for an attempt that its `first` node no longer pursues, once the nodes run as before."""
+        if first.recovery is None or first.recovery.id != recovery.id or not first.failure:
+            return Uncertain(
+                f"{first.name} no longer has this recovery: its disk is full or lost, or another command has taken it "
+                "over. Repeat the command"
+            )
+        for name in sorted(recovery.peers.keys() - {first.name}):
+            with suppress(RaftkvError):  # it then learns the end from the first node
+                await self._send(name, Release(recovery.id), _ELECTION_S)
+        return Unavailable(f"{first.name} has given up: {first.failure}. No epoch has begun")
 
     # Completing.
 
-    async def _complete(self, recovery: Recovery) -> Recovered:
+    async def _await_completion(self, recovery: Recovery) -> Recovered:
         self._reporter.notice(f"{recovery.first} has begun epoch {recovery.epoch}")
-        await self._await_members(recovery)
-
-        async def finish_at_leader() -> Description:
-            survey = await describe(self._ports, self._ports.cluster)
-            if (leader := _leader_of(survey, recovery)) is None:
-                raise Unavailable("the new epoch has no leader")
-            await self._ports.ask(leader.name, Finish(recovery, is_for_leader=True), Done, _REQUEST_S)
-            return leader
-
-        leader = await self._retry(finish_at_leader)
+        leader = await self._await_members(recovery)
         for name in recovery.peers:
             with suppress(RaftkvError):  # another run would then only check the cluster again
                 await self._ports.ask(name, Finish(recovery), Done)
@@ -238,48 +239,62 @@ class Operation:
         group = "" if leader.holding is None else leader.holding.group
         return Recovered(recovery.epoch, sorted(members.voters), sorted(members.standbys), absent, group)
 
-    async def _await_members(self, recovery: Recovery) -> None:
-        """Catching up takes time in proportion to the data, so the timeout runs only while no node does so."""
+    async def _await_members(self, recovery: Recovery) -> Description:
+        """Return the leader. Catching up takes time in proportion to the data, so the timeout runs only without that."""
         active_s, reported = time.monotonic(), ""
         while True:
             survey = await describe(self._ports, self._ports.cluster)
-            for name, node in survey.answers.items():
-                if decision.may_join(node, recovery) and node.recovery != recovery and _leader_of(survey, recovery):
-                    with suppress(Unavailable, Uncertain, InvalidRequest):  # it has changed, and is asked again
-                        await self._ports.ask(name, Hold(recovery, node.seen), Done)
+            leader = _leader_of(survey, recovery)
+            if leader is not None:
+                await self._tell(survey, recovery)
             waits = {name: why for name, why in survey.silent.items() if name in recovery.peers}
             waits = {name: why for name, why in waits.items() if name not in self._wish.lost}
             waits |= {name: one.status for name, one in survey.answers.items() if not _is_in_place(one, recovery)}
-            if not waits:
-                return
-            leader = _leader_of(survey, recovery)
+            reasons = "; ".join(f"{name}: {why}" for name, why in sorted(waits.items()))
+            obstacle = f"not all nodes have joined it ({reasons})" if waits else _remaining_step(survey)
+            if leader is not None and not obstacle:
+                return leader
             if leader is not None and any(_is_catching_up(one, leader) for one in survey.answers.values()):
                 active_s = time.monotonic()
             if time.monotonic() - active_s >= self._wish.timeout_s:
-                reasons = "; ".join(f"{name}: {why}" for name, why in sorted(waits.items()))
-                raise Unavailable(f"the new epoch has begun, but not all nodes have joined it ({reasons})")
+                raise Unavailable(f"the new epoch has begun, but {obstacle or 'it has no leader'}")
             if (names := ", ".join(sorted(waits.keys() - {recovery.first}))) and not reported:
                 reported = names
                 self._reporter.notice(f"waiting for {names} to join")
             await asyncio.sleep(_POLL_S)
 
-    # Requests, all of which can be repeated.
+    async def _tell(self, survey: Survey, recovery: Recovery) -> None:
+        """Tell the nodes what only the operator knows: which nodes are lost, and which have started late."""
+        for name, node in survey.answers.items():
+            known = node.recovery if node.recovery is not None and node.recovery.id == recovery.id else None
+            lost = tuple(one for one in self._wish.lost if one in survey.silent and known and one in known.awaited)
+            with suppress(Unavailable, Uncertain, InvalidRequest):  # it has changed, and is asked again
+                if decision.may_join(node, recovery) and not (known and known.has_begun):
+                    await self._ports.ask(name, Hold(recovery, node.seen), Done)
+                elif lost and node.waits_for:
+                    await self._ports.ask(name, DeclareLost(recovery.id, lost), Done)
 
     async def _send(self, name: NodeId, request: Request, timeout_s: float | None = None) -> None:
-        await self._retry(lambda: self._ports.ask(name, request, Done, _REQUEST_S), name, timeout_s)
-
-    async def _retry(
-        self, attempt: Callable[[], Awaitable[_Result]], name: str = "", timeout_s: float | None = None
-    ) -> _Result:
-        """A node's port is closed while it reopens its directory."""
+        """Repeat `request` until it has an answer. Raises `Uncertain` if an unanswered one may have arrived."""
         end_s = time.monotonic() + (self._wish.timeout_s if timeout_s is None else timeout_s)
+        kind: type[RaftkvError] = Unavailable
         while True:
             try:
-                return await attempt()
+                await self._ports.ask(name, request, Done, _REQUEST_S)
+                return
             except (Unavailable, Uncertain) as error:
+                kind = Uncertain if isinstance(error, Uncertain) else kind
                 if time.monotonic() >= end_s:
-                    raise Unavailable(f"{name}: {error}" if name else str(error)) from error
+                    raise kind(f"{name}: {error}. Repeat the command") from error
             await asyncio.sleep(_POLL_S)
+
+
+def _remaining_step(survey: Survey) -> str:
+    """Return what the nodes, which have all joined, have yet to do."""
+    nodes = survey.answers.values()
+    if waits := [one.waits_for for one in sorted(nodes, key=lambda one: one.leader != one.name) if one.waits_for]:
+        return waits[0]
+    return "" if any(one.is_complete for one in nodes) else "no node completes it; use the command of their release"
 
 
 def _now_ms() -> int:

@@ -2,7 +2,9 @@
 
 - `requests`: answers the operator in every phase, and takes a leaderless node out of its cluster.
 - `held`: the phase in which a node waits for the new epoch, or begins it.
-- `record`: the file that keeps a node in that phase.
+- `beginning`: the steps of the node that begins it.
+- `completion`: the steps that remain once the nodes run in the new epoch.
+- `record`: the file that keeps a node held, and says which steps remain.
 - `epoch`: builds the first data directory of an epoch, for both the online and the offline command.
 - `survivor`: opens a stopped node's data as the source of an epoch.
 - `backups`: reads how far a backup location reaches.

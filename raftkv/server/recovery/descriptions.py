@@ -1,14 +1,34 @@
-"""Describes a node's data for the operator, whether the node runs or is held."""
+"""Describes a node's data for the operator, whether the node runs or is held, and asks other nodes for theirs."""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
-from raftkv.codec.operator_requests import Description
+from raftkv.codec.operator_requests import Describe, Description
 from raftkv.codec.recovery import Holding, Reach
+from raftkv.errors import RaftkvError
 from raftkv.kv.state_machine import KvMachine
-from raftkv.raft.types import Configuration, EntryId
+from raftkv.raft.types import Configuration, EntryId, NodeId
+from raftkv.server.operator_client import ask_node
+from raftkv.server.settings import NodeSettings
+from raftkv.server.startup.join import INQUIRY_SECONDS
 from raftkv.storage.identity import Identity
+
+
+async def describe_others(settings: NodeSettings, addresses: Mapping[NodeId, str]) -> dict[NodeId, Description]:
+    """Return the descriptions of those other nodes at `addresses` that answer."""
+
+    async def describe(name: NodeId) -> Description | None:
+        try:
+            return await ask_node(settings, name, addresses[name], Describe(), Description, INQUIRY_SECONDS)
+        except RaftkvError:
+            return None
+
+    found = await asyncio.gather(*map(describe, sorted(addresses.keys() - {settings.name})))
+    return {one.name: one for one in found if one is not None}
 
 
 def holding_of(identity: Identity, machine: KvMachine, last: EntryId) -> Holding | None:

@@ -15,14 +15,15 @@ from msgspec.structs import replace
 
 from raftkv.backup.archive import Progress
 from raftkv.backup.hashes import normal_forms
+from raftkv.backup.manifest import Source
 from raftkv.backup.restore import Finish, Succession, Target, build
-from raftkv.codec.operator_requests import Begin
-from raftkv.codec.recovery import Recovery
+from raftkv.codec.recovery import Plan, Recovery
 from raftkv.continuous.replay import Replay, record_descent
 from raftkv.errors import BackupError, InvalidRequest, StorageError
 from raftkv.events import EventLogger
 from raftkv.raft.types import Configuration
 from raftkv.recovery.lost_voters import demand_for, unfenced_voters
+from raftkv.server.recovery.absent import absent_members
 from raftkv.server.recovery.backups import backup_holding, open_backup
 from raftkv.server.recovery.record import Record, Stage, store_record
 from raftkv.server.recovery.replacement import STAGING, begin_replacement
@@ -64,12 +65,12 @@ def build_online(
     settings: NodeSettings,
     disk: OsDisk,
     recovery: Recovery,
-    request: Begin,
+    plan: Plan,
     events: EventLogger,
     progress: Progress,
     is_stopping: Callable[[], bool],
-) -> tuple[Recovery, bytes]:
-    """Build the epoch of `recovery`, with the record that it has begun. Return that, and the cluster's first id.
+) -> tuple[Recovery, Source]:
+    """Build the epoch of `recovery`, with the record that it has begun. Return that, and what was loaded.
 
     Raises:
         InvalidRequest: the source shows what the operator could not know, and would have had to refuse.
@@ -85,10 +86,10 @@ def build_online(
 
     with ExitStack() as stack:
         replay = None
-        if request.backup is not None:
-            replay = stack.enter_context(open_backup(settings, request.backup, warn, is_stopping))
+        if plan.backup is not None:
+            replay = stack.enter_context(open_backup(settings, plan.backup, warn, is_stopping))
         source: SurvivorData | Replay
-        if not request.uses_backup and (identity := load_identity(disk)) is not None:
+        if not plan.uses_backup and (identity := load_identity(disk)) is not None:
             source = stack.enter_context(open_survivor(disk, identity, events))
             source.summary()
             if replay is not None and backup_holding(replay).reach > source.reach:
@@ -98,7 +99,7 @@ def build_online(
         else:
             raise BackupError("the backup has vanished since it was read")
         source.warn = warn
-        source.highest_index = max(source.highest_index, request.highest_index, replay.highest_index if replay else 0)
+        source.highest_index = max(source.highest_index, plan.highest_index, replay.highest_index if replay else 0)
         target = Target(
             data_dir=disk.root,
             name=settings.name,
@@ -111,7 +112,7 @@ def build_online(
         staging = stack.enter_context(_staging(disk, source))
         build(source, target, staging, WAL_SETTINGS, progress, None if replay is None else _descent_from(replay))
         store_record(staging, Record(recovery, Stage.ENTERED))
-    return recovery, bytes.fromhex(source.source.first_cluster_id)
+    return recovery, source.source
 
 
 def _begun(recovery: Recovery, former: Configuration) -> Recovery:
@@ -123,7 +124,7 @@ def _begun(recovery: Recovery, former: Configuration) -> Recovery:
         has_begun=True,
         voters=tuple(one.id for one in former.members if one.id not in former.standbys),
         standbys=former.standbys,
-        absent={one.id: one.peer_address for one in former.members if one.id not in recovery.peers},
+        absent=absent_members(former, recovery.peers),
     )
 
 

@@ -3,32 +3,29 @@
 Invariants:
 
 - A held node neither votes nor accepts entries, also after a restart. It refuses every peer, so no later epoch stops it.
-- It begins only the epoch for which it is held at the moment of the commit, and only as that recovery's `first` node.
-- It sets its data aside only once a node of that epoch has answered with data.
-- It begins no epoch while a member that the operator has not asked runs with data.
+- It begins only the epoch whose plan it has recorded, and only as that recovery's `first` node.
+- It sets its data aside only once a node of that epoch, or of a later one, has answered with data.
+- It goes back to its former epoch by itself only once `first` has answered, and no longer has the plan.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from raftkv.codec.handshake import OBSERVER, Hello
-from raftkv.codec.operator_requests import Begin, Description
+from raftkv.codec.operator_requests import Description
 from raftkv.codec.origin import Origin
 from raftkv.codec.recovery import Holding, Reach, Recovery
-from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Unavailable
+from raftkv.errors import RaftkvError
 from raftkv.events import EventLogger
 from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.peer_host import StartingHost
-from raftkv.server.recovery.absent import check_all_asked
-from raftkv.server.recovery.blocking import in_thread
-from raftkv.server.recovery.descriptions import describe_data
-from raftkv.server.recovery.epoch import build_online
+from raftkv.server.recovery.beginning import Beginning
+from raftkv.server.recovery.descriptions import describe_data, describe_others
 from raftkv.server.recovery.record import Record, Stage, store_record
 from raftkv.server.recovery.replacement import STAGING, begin_replacement, commit_replacement
 from raftkv.server.recovery.survivor import open_survivor
@@ -39,17 +36,26 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.start_record import load_history
 
-_POLL_S: Final = 0.1
+_POLL_S: Final = 0.2
 
 
 class HeldPhase(StartingHost):
-    """A node that is held for `recovery`, in the locked directory `disk`. `stop` ends the phase."""
+    """A node that `record` holds, in the locked directory `disk`.
+
+    `stop` ends the phase. `release` ends the hold for the given reason, and sets `stop`.
+    """
 
     def __init__(
-        self, settings: NodeSettings, disk: OsDisk, recovery: Recovery, stop: asyncio.Event, events: EventLogger
+        self,
+        settings: NodeSettings,
+        disk: OsDisk,
+        record: Record,
+        stop: asyncio.Event,
+        release: Callable[[str], None],
+        events: EventLogger,
     ) -> None:
-        self.recovery = recovery
-        """A later hold replaces it."""
+        self.recovery = record.recovery
+        """Each later hold replaces it."""
         self.contact: Hello | None = None
         """The member through which the node joins, once it has set its data aside."""
         self.is_leaving = False
@@ -57,12 +63,11 @@ class HeldPhase(StartingHost):
         self._settings = settings
         self._disk = disk
         self._stop = stop
+        self._release = release
         self._events = events
         self._data = Description(settings.name)
-        self._building: asyncio.Future[None] | None = None
-        self._building_for = b""
-        self._progress = 0, 0
-        self._failure = b"", ""
+        plan = record.plan
+        self._beginning = None if plan is None else Beginning(settings, disk, record.recovery, plan, stop, events)
 
     async def run(self, operator: OperatorRequests) -> bool:
         """Return True once the directory belongs to the new epoch, or False if `stop` was set first.
@@ -74,15 +79,11 @@ class HeldPhase(StartingHost):
         if data.cluster_id == self.recovery.id and data.holding is not None:
             return True
         self._events.warning("recovery_waiting", reason=self.activity)
-        try:
-            async with listening_before_start(self._settings, self, operator):
-                while not (self._stop.is_set() or self.is_leaving):
-                    await self._poll()
-        finally:
-            if not self.is_leaving and self._building is not None:
-                self._building_for = b""
-                await asyncio.wait([self._building])
-                self._building.exception()
+        async with listening_before_start(self._settings, self, operator):
+            if self._beginning is not None:
+                await self._begin(self._beginning)
+            while not (self._stop.is_set() or self.is_leaving):
+                await self._follow()
         if self.is_leaving:
             await asyncio.to_thread(self._leave)
         return self.is_leaving
@@ -91,71 +92,60 @@ class HeldPhase(StartingHost):
     def activity(self) -> str:
         """What the node waits for."""
         return (
-            f"the node takes part in a recovery, which {self.recovery.first} begins. If the command was interrupted, "
-            "repeat it, or run `raftkv recover --cancel`"
+            f"the node takes part in a recovery, which {self.recovery.first} begins. To follow that, repeat the command; "
+            "to end it, run `raftkv recover --cancel`"
         )
 
     def describe(self) -> Description:
         """Return what the node holds, and how far it has come."""
-        failed_for, failure = self._failure
-        return replace(
-            self._data,
-            is_held=True,
-            progress=self._progress if self._building is not None and self._is_wanted() else None,
-            failure=failure if failed_for == self.recovery.id else "",
-        )
+        held = replace(self._data, is_held=True)
+        if (beginning := self._beginning) is None:
+            return held
+        return replace(held, progress=beginning.progress, waits_for=beginning.waits_for)
 
-    def begin(self, request: Begin) -> None:
-        """Start to build the epoch. Raises `InvalidRequest`, or `Unavailable` while an earlier attempt ends."""
-        recovery, name = self.recovery, self._settings.name
-        if (request.id, name) != (recovery.id, recovery.first) or recovery.has_begun:
-            raise InvalidRequest(f"another command has taken {name} over")
-        if request.reach != self._data.seen.reach:
-            raise InvalidRequest(f"the log of {name} has changed; repeat the command")
-        if self._building is not None:
-            if self._is_wanted():
-                return
-            raise Unavailable(f"{name} is still ending an earlier attempt")
-        self._building_for, self._progress, self._failure = recovery.id, (0, 0), (b"", "")
-        self._building = asyncio.ensure_future(self._build(recovery, request))
-
-    async def _build(self, recovery: Recovery, request: Begin) -> None:
-        arguments = self._settings, self._disk, recovery, request, self._events, self._note_progress
-        begun, first_cluster_id = await in_thread(partial(build_online, *arguments, lambda: not self._is_wanted()))
-        await check_all_asked(self._settings, begun, first_cluster_id, request.silent)
-
-    def _is_wanted(self) -> bool:
-        return self._building_for == self.recovery.id and not self._stop.is_set()
-
-    def _note_progress(self, done: int, total: int) -> None:
-        self._progress = done, total
-        if not self._is_wanted():
-            raise BackupError("the recovery was cancelled")
-
-    async def _poll(self) -> None:
-        if self._building is not None and self._building.done():
-            error, self._building = self._building.exception(), None
-            if error is None and self._is_wanted():
-                self.is_leaving = True
-                return
-            if error is not None and self._is_wanted():
-                self._failure = self._building_for, str(error) or repr(error)
+    async def _begin(self, beginning: Beginning) -> None:
+        try:
+            await beginning.run(self._data.seen.reach)
+        except Exception as error:  # a restart would meet it again
+            if not self._stop.is_set():
                 is_bug = not isinstance(error, RaftkvError)
                 self._events.error("recovery_failed", reason=str(error), exc_info=error if is_bug else None)
-        elif self._building is None and (recovery := self.recovery).has_begun:
-            contact = await self._find_contact(recovery)
-            if contact is not None and self.recovery.id == recovery.id and not self._stop.is_set():
-                self.contact, self.is_leaving = contact, True
-                return
-        await asyncio.tasks.sleep(_POLL_S)
+                self._release(str(error) or repr(error))
+        else:
+            self.is_leaving = not self._stop.is_set()
 
-    async def _find_contact(self, recovery: Recovery) -> Hello | None:
-        others = sorted(recovery.peers.keys() - {self._settings.name}, key=lambda name: name != recovery.first)
-        for name in others:
-            hello = await observe(self._settings, recovery.peers[name])
-            if hello is not None and hello.cluster_id == recovery.id and hello.entries:
-                return hello
-        return None
+    async def _follow(self) -> None:
+        """Ask once what has become of the recovery, and act on the answers unless a hold has arrived meanwhile."""
+        recovery, name = self.recovery, self._settings.name
+        answers = await describe_others(self._settings, {recovery.first: recovery.peers.get(recovery.first, "")})
+        first = answers.get(recovery.first)
+        is_pending = first is not None and first.seen.held_for == recovery.id
+        if not (is_pending or (first is not None and self._epoch_of(first))):
+            answers = await describe_others(self._settings, recovery.peers)
+        for node in answers.values():
+            if (begun := self._epoch_of(node)) is not None:
+                contact = await observe(self._settings, recovery.peers[node.name])
+                if self._stop.is_set() or self.recovery.id != recovery.id:
+                    return
+                if contact is not None and contact.cluster_id == begun.id and contact.entries:
+                    self.recovery, self.contact, self.is_leaving = begun, contact, True
+                    return
+        has_ended = name == recovery.first or (first is not None and not is_pending)
+        has_epoch = any(one.cluster_id == recovery.id or self._epoch_of(one) for one in answers.values())
+        if has_ended and not has_epoch and self.recovery is recovery and not self._stop.is_set():
+            self._release(f"{recovery.first} does not begin the epoch")
+        else:
+            await asyncio.tasks.sleep(_POLL_S)
+
+    def _epoch_of(self, node: Description) -> Recovery | None:
+        """Return the recovery in whose epoch `node` runs with data, if this node may join that."""
+        own, theirs, held = self._data.holding, node.recovery, self.recovery
+        if node.holding is None or node.is_held:
+            return None
+        if theirs is None or theirs.id != node.cluster_id:
+            return replace(held, has_begun=True) if node.cluster_id == held.id else None
+        is_later = theirs.epoch > held.epoch and (own is None or own.is_related_to(node.holding))
+        return theirs if theirs.id == held.id or is_later else None
 
     def _leave(self) -> None:
         if self._data.cluster_id == self.recovery.id:  # it was restarted before the first entry arrived
@@ -203,4 +193,4 @@ class HeldPhase(StartingHost):
 
     @property
     def _refusal(self) -> str:
-        return f"{self._settings.name} takes part in a recovery; repeat that command, or run `raftkv recover --cancel`"
+        return f"{self._settings.name} takes part in a recovery; repeat that command to follow it, or run `raftkv recover --cancel`"

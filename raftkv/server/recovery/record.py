@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.codec.operator_requests import MAX_OPERATOR_BYTES
-from raftkv.codec.recovery import Recovery
+from raftkv.codec.recovery import Plan, Recovery
 from raftkv.errors import Corrupt, Unreadable
 from raftkv.storage.disk import Disk, read_file, replace_file
 
@@ -27,14 +27,51 @@ class Stage(enum.IntEnum):
     ENTERED = 2
     """It has data of the new epoch."""
     FINISHED = 3
-    """The command has found the cluster whole."""
+    """A command has reported that the recovery is complete, or its first node has abandoned it."""
 
 
 class Record(Struct, frozen=True, array_like=True):
-    """The content of the file."""
+    """The content of the file.
+
+    Attributes:
+        plan: on the first node, until it has begun the epoch or abandoned the attempt.
+        failure: why it has abandoned the attempt.
+        is_complete: the nodes have completed the recovery, which a command may not have reported yet.
+    """
 
     recovery: Recovery
     stage: Stage
+    plan: Plan | None = None
+    failure: str = ""
+    is_complete: bool = False
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the node has nothing left to do."""
+        return self.is_complete or self.stage is Stage.FINISHED
+
+
+class RecordFile:
+    """The file in a locked directory, and its `record` as it was last read or written. Methods raise `StorageError`."""
+
+    def __init__(self, disk: Disk) -> None:
+        self.record: Record | None = None
+        self._disk = disk
+
+    def load(self) -> Record | None:
+        """Read the file again."""
+        self.record = load_record(self._disk)
+        return self.record
+
+    def store(self, record: Record) -> None:
+        """Durably replace the file."""
+        store_record(self._disk, record)
+        self.record = record
+
+    def remove(self) -> None:
+        """Durably delete the file."""
+        remove_record(self._disk)
+        self.record = None
 
 
 def store_record(disk: Disk, record: Record) -> None:

@@ -4,6 +4,7 @@ Invariants:
 
 - A node that knows a leader is never held.
 - A hold takes effect only if the node is as the operator saw it, and is durable before it is confirmed.
+- The first node records the plan before any other node is held, and that is its own hold.
 - No handler that changes anything awaits, so each is atomic on the event loop.
 """
 
@@ -11,34 +12,34 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from raftkv.backup.redaction import without_password
 from raftkv.codec.operator_requests import (
     BackupEnd,
-    Begin,
+    DeclareLost,
     Describe,
     Description,
     Done,
     Finish,
     Hold,
     ReadBackup,
+    Recover,
     Release,
 )
-from raftkv.errors import BackupError, InvalidRequest, StorageError, Unavailable
+from raftkv.codec.recovery import Plan, Recovery, Seen
+from raftkv.errors import BackupError, DiskFull, InvalidRequest, Unavailable
 from raftkv.events import EventLogger
 from raftkv.membership.join import is_committed_member
-from raftkv.raft import Role
-from raftkv.raft.changes import Change
-from raftkv.raft.types import EntryId, Member
-from raftkv.router.backup.waits import problem_of
+from raftkv.raft.types import EntryId
 from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.recovery.absent import dial_absent
 from raftkv.server.recovery.blocking import in_thread
+from raftkv.server.recovery.completion import Completion
 from raftkv.server.recovery.descriptions import describe_data
-from raftkv.server.recovery.record import Record, Stage, load_record, remove_record, store_record
+from raftkv.server.recovery.record import Record, RecordFile, Stage
 from raftkv.server.recovery.replacement import finish_replacement
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import DataDirectory
@@ -46,10 +47,6 @@ from raftkv.server.wiring import NodeIo
 
 if TYPE_CHECKING:
     from raftkv.server.recovery.held import HeldPhase
-
-_POLL_S: Final = 0.05
-CONFIRMATION_S: Final = 2.0
-"""How long one `Finish` waits for the backup."""
 
 
 class RecoveryRequests:
@@ -61,6 +58,8 @@ class RecoveryRequests:
         stop: ends this run of the node.
         reopen: halts the node at once, and begins another run.
         status: returns what /readyz says.
+        plans: by recovery, the plan that the process was last given. It outlasts the run, because the stored one has no
+            password.
         events: the node's logger.
     """
 
@@ -71,6 +70,7 @@ class RecoveryRequests:
         stop: asyncio.Event,
         reopen: Callable[[], None],
         status: Callable[[], str],
+        plans: dict[bytes, Plan],
         events: EventLogger,
     ) -> None:
         self._settings = settings
@@ -80,12 +80,12 @@ class RecoveryRequests:
         self._reopen = reopen
         self._status = status
         self._events = events
-        self._record: Record | None = None
+        self._plans = plans
+        self._file = RecordFile(directory.disk)
         self._held: HeldPhase | None = None
         self._io: NodeIo | None = None
-        self._following: asyncio.Future[None] | None = None
-        self._ticket = 0, 0
-        """A term, and the ticket for the backup's confirmation in it."""
+        self._completion: Completion | None = None
+        self._tasks: list[asyncio.Future[None]] = []
         self._register(directory.operator)
 
     def _register(self, operator: OperatorRequests) -> None:
@@ -93,7 +93,8 @@ class RecoveryRequests:
         operator.register(ReadBackup, self._read_backup)
         operator.register(Hold, self._hold)
         operator.register(Release, self._release)
-        operator.register(Begin, self._begin)
+        operator.register(Recover, self._recover)
+        operator.register(DeclareLost, self._declare_lost)
         operator.register(Finish, self._finish)
 
     @property
@@ -104,17 +105,20 @@ class RecoveryRequests:
     async def wait_while_held(self) -> bool:
         """Return True once the locked directory may be opened, or False if `stop` was set first."""
         finish_replacement(self._disk)
-        record = self._record = load_record(self._disk)
+        record = self._file.load()
         if record is None or record.stage is not Stage.HELD:
             return True
         from raftkv.server.recovery.held import HeldPhase  # here, so that other nodes start without the backup's code
 
         settings, directory = self._settings, self._directory
-        held = self._held = HeldPhase(settings, self._disk, record.recovery, self._stop, self._events)
+        if record.plan is not None:
+            record = replace(record, plan=self._plans.get(record.recovery.id, record.plan))
+        held = self._held = HeldPhase(settings, self._disk, record, self._stop, self._end_hold, self._events)
         directory.activity = held.activity
         if not await held.run(directory.operator):
             return False
-        self._held, self._record, recovery = None, load_record(self._disk), held.recovery
+        self._held, recovery = None, held.recovery
+        self._file.load()
         directory.contact, directory.is_in_new_epoch = held.contact, True
         directory.joins_as_standby = settings.name in recovery.standbys or (
             settings.standby and settings.name not in recovery.voters
@@ -123,33 +127,35 @@ class RecoveryRequests:
 
     def attach(self, io: NodeIo) -> None:
         """Answer from the running node. Call it before that listens, and call `close` afterwards."""
-        self._io = io
-        if self._record is not None and self._record.recovery.id == self._directory.identity.cluster_id:
-            self._following = asyncio.ensure_future(self._follow(io, self._record))
+        self._io, self._completion = io, Completion(self._settings, self._file, io, self._events)
+        io.reporter.unfinished_recovery = self._completion.waits_for
+        self._follow(io, self._completion)
 
     def close(self) -> None:
         """Stop the work in the background."""
-        if self._following is not None:
-            self._following.cancel()
+        for task in self._tasks:
+            task.cancel()
 
-    async def _follow(self, io: NodeIo, record: Record) -> None:
-        raft = io.node.replica.raft
-        while self._record is record and record.stage is Stage.HELD:
-            await asyncio.tasks.sleep(_POLL_S)
-            if raft.persisted_index and self._record is record and not self._stop.is_set():
-                try:
-                    self._store(replace(record, stage=Stage.ENTERED))
-                except StorageError:  # the next start finds that the node has data of the epoch
-                    break
-
+    def _follow(self, io: NodeIo, completion: Completion) -> None:
         def is_member(name: str, address: str) -> bool:
-            return (member := raft.view.member(name)) is not None and member.peer_address == address
+            return (member := io.node.replica.raft.view.member(name)) is not None and member.peer_address == address
 
-        await dial_absent(self._settings, io.network, record.recovery, is_member)
+        if (record := completion.record) is not None:
+            work = completion.run(), dial_absent(self._settings, io.network, record.recovery, is_member)
+            self._tasks += map(asyncio.ensure_future, work)
 
-    def _store(self, record: Record) -> None:
-        store_record(self._disk, record)
-        self._record = record
+    def _end_hold(self, reason: str) -> None:
+        """Go back to the former epoch. The first node keeps `reason` for the command. Raises `StorageError`."""
+        record = self._file.record
+        if record is None or record.plan is None:
+            self._file.remove()
+        else:
+            try:
+                self._file.store(Record(record.recovery, Stage.FINISHED, failure=reason))
+            except DiskFull:  # which may be the reason
+                self._file.remove()
+        self._events.info("recovery_cancelled", reason=reason)
+        self._reopen()
 
     # The requests.
 
@@ -157,7 +163,7 @@ class RecoveryRequests:
         return self._description()
 
     def _description(self) -> Description:
-        settings, record = self._settings, self._record
+        settings, record = self._settings, self._file.record
         if self._stop.is_set() or (self._held is not None and self._held.is_leaving):
             raise Unavailable(f"{settings.name} is reopening its data directory, or stopping")
         phase = self._describe_phase()
@@ -166,6 +172,7 @@ class RecoveryRequests:
             status=self._status(),
             recovery=None if record is None else record.recovery,
             is_finished=record is not None and record.stage is Stage.FINISHED,
+            failure="" if record is None else record.failure,
             backup_to=phase.backup_to or without_password(settings.backup_to or ""),
             is_server=not (settings.embedded or settings.restore_if_empty or settings.data_dir is None),
         )
@@ -173,7 +180,7 @@ class RecoveryRequests:
     def _describe_phase(self) -> Description:
         if self._held is not None:
             return self._held.describe()
-        if self._io is None:  # only an empty node listens before it runs
+        if self._io is None or self._completion is None:  # only an empty node listens before it runs
             return Description(self._settings.name)
         raft, machine = self._io.node.replica.raft, self._io.node.replica.machine
         data = describe_data(
@@ -184,7 +191,14 @@ class RecoveryRequests:
             quarantined=raft.quarantined,
             may_lack_entries=raft.old_copy is not None or raft.uncertain_through is not None,
         )
-        return replace(data, leader=raft.leader or "", is_member=is_committed_member(raft))
+        record = self._completion.record
+        return replace(
+            data,
+            leader=raft.leader or "",
+            is_member=is_committed_member(raft),
+            is_complete=record is not None and record.is_done,
+            waits_for=self._completion.waits_for(),
+        )
 
     async def _read_backup(self, request: ReadBackup) -> BackupEnd:
         is_abandoned, warnings = False, list[str]()
@@ -203,73 +217,76 @@ class RecoveryRequests:
         finally:
             is_abandoned = True
 
-    async def _hold(self, request: Hold) -> Done:
-        now, recovery, name = self._description(), request.recovery, self._settings.name
-        if now.seen.held_for == recovery.id:
-            if not recovery.has_begun:
-                return Done()
-        elif now.cluster_id == recovery.id:
+    async def _recover(self, request: Recover) -> Done:
+        now, recovery, plan = self._description(), request.recovery, request.plan
+        if now.cluster_id == recovery.id or (now.recovery is not None and now.recovery.id == recovery.id):
             return Done()
-        elif now.leader:
-            raise InvalidRequest(f"{name} has meanwhile found the leader {now.leader}")
-        elif now.seen != request.seen:
-            raise InvalidRequest(f"{name} has changed since it was asked: the cluster or another command is at work")
-        elif not now.is_server or now.seen.reach.epoch >= recovery.epoch:
-            raise InvalidRequest(f"{name} cannot take part in this recovery")
-        self._store(Record(recovery, Stage.HELD))
-        if self._held is None:
-            self._reopen()
-        else:
-            self._held.recovery = recovery
+        if now.name != recovery.first or now.name not in plan.seen or plan.seen.keys() != recovery.peers.keys():
+            raise InvalidRequest(f"the plan does not fit {now.name}, or the nodes that take part")
+        self._check_hold(now, recovery, plan.seen[now.name])
+        backup = plan.backup and replace(plan.backup, location=without_password(plan.backup.location))
+        self._file.store(Record(recovery, Stage.HELD, replace(plan, backup=backup)))
+        self._plans.clear()
+        self._plans[recovery.id] = plan
+        self._reopen()
         return Done()
+
+    async def _hold(self, request: Hold) -> Done:
+        now, recovery = self._description(), request.recovery
+        if now.seen.held_for == recovery.id:
+            if self._held is not None and now.progress is None:
+                if recovery.has_begun:
+                    self._file.store(Record(recovery, Stage.HELD))
+                self._held.recovery = recovery
+        elif now.cluster_id == recovery.id:
+            self._adopt(recovery)
+        else:
+            self._check_hold(now, recovery, request.seen)
+            self._file.store(Record(recovery, Stage.HELD))
+            if self._held is None:
+                self._reopen()
+            else:
+                self._held.recovery = recovery
+        return Done()
+
+    def _check_hold(self, now: Description, recovery: Recovery, seen: Seen) -> None:
+        if now.leader:
+            raise InvalidRequest(f"{now.name} has meanwhile found the leader {now.leader}")
+        if now.seen != seen or now.progress is not None:
+            raise InvalidRequest(
+                f"{now.name} has changed since it was asked: the cluster or another command is at work"
+            )
+        if not now.is_server or now.seen.reach.epoch >= recovery.epoch:
+            raise InvalidRequest(f"{now.name} cannot take part in this recovery")
+
+    def _adopt(self, recovery: Recovery) -> None:
+        """Help to complete the recovery of an epoch that the node has joined by itself."""
+        io, completion = self._io, self._completion
+        if io is not None and completion is not None and completion.record is None and recovery.has_begun:
+            self._file.store(Record(recovery, Stage.ENTERED))
+            self._follow(io, completion)
 
     async def _release(self, request: Release) -> Done:
         now = self._description()
         if now.cluster_id == request.id or (now.recovery and now.recovery.id == request.id and now.recovery.has_begun):
             raise InvalidRequest("the new epoch has begun, so the recovery can only be finished; repeat the command")
         if now.seen.held_for == request.id:
-            remove_record(self._disk)
-            self._events.info("recovery_cancelled")
-            self._reopen()
+            self._end_hold("an operator has cancelled the recovery")
         return Done()
 
-    async def _begin(self, request: Begin) -> Done:
-        if self._description().cluster_id != request.id:
-            if self._held is None:
-                raise InvalidRequest(f"another command has released {self._settings.name}")
-            self._held.begin(request)
+    async def _declare_lost(self, request: DeclareLost) -> Done:
+        self._completion_of(request.id).stop_awaiting(request.names)
         return Done()
 
     async def _finish(self, request: Finish) -> Done:
-        record, io, name = self._record, self._io, self._settings.name
-        if io is None or self._description().cluster_id != request.recovery.id:
-            raise Unavailable(f"{name} does not run in the new epoch")
+        completion = self._completion_of(request.recovery.id)
         if request.is_for_leader:
-            self._restore_roles(io, request)
-            await self._confirm_backup(io)
-        elif record is not None and record.recovery.id == request.recovery.id:
-            self._store(replace(record, stage=Stage.FINISHED))
+            await completion.check_at_leader(request.recovery)
+        elif (record := completion.record) is not None:
+            self._file.store(replace(record, stage=Stage.FINISHED))
         return Done()
 
-    def _restore_roles(self, io: NodeIo, request: Finish) -> None:
-        """A standby had to vote to begin the epoch."""
-        replica, first = io.node.replica, request.recovery.first
-        if replica.role is not Role.LEADER:
-            raise Unavailable(f"{replica.node} does not lead")
-        if first in request.recovery.standbys and {first} < replica.raft.view.voting:
-            replica.propose_change(Change(standbys=(Member(first),)))
-            raise Unavailable(f"{first} is becoming a standby again")
-
-    async def _confirm_backup(self, io: NodeIo) -> None:
-        if problem := io.node.backup_agreement.verdict.problem:
-            raise Unavailable(f"the backup is not confirmed: {problem}")
-        if (log := io.backups.log) is None:
-            return
-        if (term := io.node.replica.term) != self._ticket[0]:
-            self._ticket = term, log.request_confirmation()
-        for _ in range(int(CONFIRMATION_S / _POLL_S)):
-            if log.confirmed >= self._ticket[1]:
-                return
-            await asyncio.tasks.sleep(_POLL_S)
-        self._ticket = self._ticket if log.report().problem == "" else (0, 0)
-        raise Unavailable(f"the backup is not confirmed: {problem_of(log)}")
+    def _completion_of(self, recovery: bytes) -> Completion:
+        if self._completion is None or self._description().cluster_id != recovery:
+            raise Unavailable(f"{self._settings.name} does not run in the new epoch")
+        return self._completion

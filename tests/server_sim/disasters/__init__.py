@@ -6,5 +6,6 @@ The script is `disaster LOSS FAULT`; see `episode`. It uses the simulated world 
 - `history`: what was acknowledged, and the rules.
 - `interruptions`: counts the steps of a recovery, so that a fault can strike at any of them.
 - `episode`: one disaster, from the founding to the final check.
+- `moved`: the same commands on nodes with the members' names, at new addresses.
 - `sharded`: the same commands on the groups of a sharded cluster.
 """

@@ -10,43 +10,48 @@
 | all | every node is wiped |
 | unlisted | every voter is wiped, and a standby that the command does not list has the newest data. It is never drawn |
 | cut-off | a majority is cut off and serves, and is declared lost. It returns after the command |
+| moved | the nodes are replaced at new addresses; see `moved`, which takes the second word |
 
 | fault | what happens at the chosen step |
 |---|---|
 | none | nothing |
-| command-crash | the command is killed |
+| command-crash | the command is killed, and the nodes must do the rest |
 | cancel | the command is killed, and the operator cancels the recovery if that is still possible |
 | node-crash | the node that takes the step, or else any, is killed and restarted |
-| second-operator | the command pauses, and another begins, which may not reach one of the nodes |
+| both-crash | the command is killed too, and the nodes must do the rest |
+| straggler | the command is killed once the epoch has begun, and a node that has not joined stays off for a while |
+| second-operator | the sender pauses, and another begins, which may not reach one of the nodes |
 | rival | another command begins at the same time, and each reaches a node that the other does not |
-| return | the command pauses, and a majority that was cut off returns |
+| return | the sender pauses, and a majority that was cut off returns |
 """
 
 from random import Random
 
 from tests.server_sim import log
 from tests.server_sim.disasters import history as rules
-from tests.server_sim.disasters import sharded
+from tests.server_sim.disasters import moved, sharded
 from tests.server_sim.disasters.interruptions import Steps
 from tests.server_sim.disasters.site import Site
 from tests.server_sim.world.network import NETWORK
 from tests.server_sim.world.scheduler import SCHEDULER
 
 REFUSED = ("none", "leaderless", "undeclared")
-LOSSES = (*REFUSED, *("majority",) * 7, "behind", "all", "all", *("cut-off",) * 4)
+LOSSES = (*REFUSED, *("majority",) * 7, "behind", "all", "all", *("cut-off",) * 4, "moved", "moved")
 FAULTS = {
     "none": 1,
-    "command-crash": 23,
-    "cancel": 13,
+    "command-crash": 13,
+    "cancel": 11,
     "node-crash": 149,
-    "second-operator": 17,
+    "both-crash": 149,
+    "straggler": 1,
+    "second-operator": 11,
     "rival": 1,
     "return": 7,
 }
 """About how many steps each fault can strike at."""
-ONLY_AFTER = {"return": "cut-off", "rival": "all"}
+ONLY_AFTER = {"return": "cut-off", "rival": "all", "straggler": "majority"}
 REPEATS = 3
-STOP_S = 12
+COMPLETION_S = 30
 
 
 def run(seed, root, loss="any", fault="any"):
@@ -56,6 +61,9 @@ def run(seed, root, loss="any", fault="any"):
         sharded.run(root, rng)
         return
     loss = rng.choice(LOSSES) if loss == "any" else loss
+    if loss == "moved":
+        moved.run(root, rng, fault)
+        return
     if fault == "any":
         fault = rng.choice([one for one in (*FAULTS, "node-crash") if ONLY_AFTER.get(one, loss) == loss])
     log.note("operator", f"== disaster {loss} {fault}")
@@ -81,7 +89,7 @@ class Episode:
             self._expect_refusal()
         elif self._loss == "unlisted":
             code = site.finish(site.command(*self._words))
-            self._require(
+            self._site.require(
                 code == 1, rules.KEEPS_WRITES, f"the command exits with {code}, and has not asked the standby"
             )
             site.listed = site.hosts
@@ -89,11 +97,6 @@ class Episode:
         else:
             self._recover()
         self._check_result()
-
-    def _require(self, is_kept, rule, text):
-        if not is_kept:
-            self._history.violate(rule, text)
-            self._site.pause(0)
 
     # Before the command.
 
@@ -167,25 +170,29 @@ class Episode:
     def _expect_refusal(self):
         site = self._site
         code = site.finish(site.command(*self._words))
-        is_held = any(host.process.server._recoveries.is_held for host in site.hosts if host.process)
-        is_spared = code == 1 and len(self._history.epochs) == 1 and not is_held
-        self._require(
+        site.pause(0.1)
+        is_spared = code == 1 and len(self._history.epochs) == 1 and not site.held()
+        self._site.require(
             is_spared, rules.SPARES_CLUSTER, f"the command exits with {code}, although a majority has its data"
         )
 
     def _recover(self):
         site = self._site
-        kinds = ("requests", "syncs") if self._fault == "node-crash" else ("requests",)
+        kinds = ("requests", "syncs") if self._fault in ("node-crash", "both-crash") else ("requests",)
         steps = Steps(self._step, kinds, self._strike)
         self._commands.append(site.command(*self._words))
         if self._fault == "rival":
             self._start_rival()
+        elif self._fault == "straggler":
+            self._hold_back_a_node()
         codes = [site.finish(command) for command in self._commands]
         log.note("operator", f"the fault was due at step {self._step} of {steps.count}")
-        self._require(
+        self._site.require(
             self._has_struck or codes == [0], rules.COMPLETES, f"without a fault, the command exits with {codes}"
         )
         self._has_struck, self._fault, fault = True, "none", self._fault
+        if fault in ("command-crash", "both-crash", "straggler"):
+            self._await_nodes()
         site.pause(self._rng.choice((0, 1, 4)))
         if fault in ("cancel", "return"):
             site.finish(site.command("recover", "--cancel"))
@@ -196,15 +203,58 @@ class Episode:
             site.start(*site.hosts)
             codes.append(site.finish(site.command(*self._words)))
 
+    def _await_nodes(self):
+        """Without the command, the nodes complete the recovery if one of them has recorded it."""
+        site, epochs = self._site, self._history.epochs
+        members = [host for host in site.hosts if host not in self._cut_off]
+
+        def is_complete():
+            leader = site.leader()
+            names = leader and {*leader.node.configuration.voters, *leader.node.configuration.standbys}
+            return len(epochs) > 1 and names == {host.name for host in members} and site.check("health", leader)[0] == 0
+
+        site.pause(11)  # a crashed node has restarted by then
+        if site.has_held:
+            is_kept = site.wait(lambda: is_complete() or site.pause(1), COMPLETION_S)
+            self._site.require(is_kept, rules.COMPLETES, "the nodes do not complete the recovery by themselves")
+
+    def _hold_back_a_node(self):
+        """The checks must fail until that node has joined, or the operator has declared it lost."""
+        site, self._has_struck = self._site, True
+        assert site.wait(lambda: len(site.held()) == len(site.hosts), poll_s=0.001)
+        straggler = self._rng.choice([host for host in site.hosts if not host.process.server._plans])
+        site.pause(0.02)  # it confirms the hold
+        site.kill(straggler)
+        assert site.wait(lambda: site.leader() and len(self._history.epochs) > 1)
+        self._commands[0].kill()
+        site.pause(5)
+        if self._rng.random() < 0.5:
+            site.kill(restarted := site.leader())
+            site.start(restarted)
+            site.pause(5)
+        (health, _), (doctor, text) = site.check("health", site.leader()), site.check("doctor", site.leader())
+        is_named = doctor and f"{straggler.name} has not joined" in text and "raftkv recover" in text
+        self._site.require(health and is_named, rules.FAILS_CHECKS, f"the checks pass, or do not name {straggler.name}")
+        if self._rng.random() < 0.5:
+            codes = (
+                site.finish(site.command(*self._words, "--lost", straggler.name)),
+                site.check("health", site.leader())[0],
+            )
+            self._site.require(
+                codes == (0, 0), rules.COMPLETES, f"with --lost, the command and `health` exit with {codes}"
+            )
+        site.start(straggler)
+
     def _strike(self, process):
-        """Return for how long a command pauses."""
+        """Return for how long the sender of a request pauses."""
         site, rng, fault = self._site, self._rng, self._fault
         self._has_struck |= fault != "none"
-        if fault in ("command-crash", "cancel"):
+        if fault in ("command-crash", "cancel", "both-crash"):
             log.note("operator", "kills the command")
-            SCHEDULER.later(0, process.kill)
-            return 1
-        if fault == "node-crash":
+            SCHEDULER.later(0, self._commands[0].kill)
+        if fault in ("command-crash", "cancel"):
+            return rng.choice((1, 8))
+        if fault in ("node-crash", "both-crash"):
             host = getattr(process, "host", None) or rng.choice(self._witnesses)
             SCHEDULER.later(0, site.kill, host)
             SCHEDULER.later(rng.choice((0.01, 0.5, 3, 10)), site.start, host)
@@ -249,32 +299,24 @@ class Episode:
             if not site.wait(self._is_whole, 8):
                 self._rejoin_stopped()
                 site.start(*site.hosts)
-        self._require(site.wait(self._is_whole), rules.COMPLETES, "the cluster is not whole again")
+        self._site.require(site.wait(self._is_whole), rules.COMPLETES, "the cluster is not whole again")
         backed_up = history.backed_up
         self._write(is_backed_up=len(history.epochs) > 1 or not self._cut_off)  # that fails in a fork
         history.backed_up = backed_up
-        before_read = dict(history.acknowledged)  # the clients go on writing
-        keys = site.wait(lambda: (leader := site.leader()) and site.call(leader, "SMEMBERS", "keys"))
-        history.check_keys(before_read, {key.decode() for key in keys}, self._witnesses)
-        site.pause(0)
+        site.require_writes_of(self._witnesses)
 
     def _await_former_majority(self):
         """Its nodes can no longer resolve the others' names, so they stop only if the new epoch dials them."""
         site = self._site
         NETWORK.hidden |= {(host.machine, one.host_name) for host in self._cut_off for one in self._witnesses}
-
-        def is_former(host):
-            return host.node and host.node.cluster_id == self._history.epochs[0] and host.node.end_index
-
-        has_stopped = site.wait(lambda: not any(map(is_former, self._cut_off)), STOP_S)
-        self._require(has_stopped, rules.STOPS_MAJORITY, "the former majority still runs")
+        site.require_stop(self._cut_off, self._witnesses)
         NETWORK.hidden.clear()
 
     def _rejoin_stopped(self):
         """Only a node that some command could not reach may have been left behind. It starts empty."""
         for host in self._site.hosts:
             if host.last_error:
-                self._require(
+                self._site.require(
                     host not in self._witnesses, rules.COMPLETES, f"{host.name} has stopped: {host.last_error}"
                 )
                 self._site.wipe(host)

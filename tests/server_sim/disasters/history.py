@@ -11,6 +11,9 @@ SPARES_CLUSTER = "recovery-spares-working-cluster"
 KEEPS_DIRECTORY = "recovery-deletes-no-data"
 NUMBERS_RISE = "recovery-repeats-no-number"
 COMPLETES = "recovery-completes"
+ASKS_MEMBERS = "recovery-asks-former-members"
+FAILS_CHECKS = "unfinished-recovery-fails-checks"
+STAYS_STOPPED = "former-majority-stays-stopped"
 STOPS_MAJORITY = "former-majority-stops"
 
 

@@ -1,16 +1,16 @@
-"""Counts the steps of a recovery: each request that changes a node, and each sync of a node that takes part."""
+"""Counts the steps of a recovery: each request of the command or the first node that changes a node, and each sync of a node that takes part."""
 
 import asyncio
 import os
 
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.codec.operator_requests import Describe
-from raftkv.server.recovery.requests import RecoveryRequests
+from raftkv.server.recovery import beginning, record
 from tests.server_sim.world.scheduler import current_process
 
 
 class Steps:
-    """Calls `strike` with the process that takes the step `number`. A command then pauses for the seconds returned.
+    """Calls `strike` with the process that takes the step `number`. A sender then pauses for the seconds returned.
 
     A request is two steps: before it is sent, and after its reply. `kinds` selects "requests", "syncs" or both.
     """
@@ -27,20 +27,21 @@ class Steps:
         return self._strike(current_process()) if self.count == self._number else None
 
     def _count_requests(self):
-        ask = PeerPorts.ask
+        def counting(ask):
+            async def counted(*arguments):
+                if any(isinstance(one, Describe) for one in arguments):
+                    return await ask(*arguments)
+                await asyncio.sleep(self._step() or 0)
+                reply = await ask(*arguments)
+                await asyncio.sleep(self._step() or 0)
+                return reply
 
-        async def counted(ports, name, request, *arguments):
-            if isinstance(request, Describe):
-                return await ask(ports, name, request, *arguments)
-            await asyncio.sleep(self._step() or 0)
-            reply = await ask(ports, name, request, *arguments)
-            await asyncio.sleep(self._step() or 0)
-            return reply
+            return counted
 
-        PeerPorts.ask = counted
+        PeerPorts.ask, beginning.ask_node = counting(PeerPorts.ask), counting(beginning.ask_node)
 
     def _count_syncs(self):
-        sync, store, storing = os.fsync, RecoveryRequests._store, set()
+        sync, store, storing = os.fsync, record.RecordFile.store, set()
 
         def counted(descriptor):
             process = current_process()
@@ -49,12 +50,12 @@ class Steps:
                 self._step()
             sync(descriptor)
 
-        def noted(requests, record):
+        def noted(file, content):
             storing.add(process := current_process())
             try:
-                store(requests, record)
+                store(file, content)
             finally:
                 storing.discard(process)
 
         os.fsync = os.fdatasync = counted
-        RecoveryRequests._store = noted
+        record.RecordFile.store = noted

@@ -40,9 +40,7 @@ def run(root, rng):
 
 
 def _require(site, is_kept, text):
-    if not is_kept:
-        site.history.violate(rules.COMPLETES, text)
-        site.pause(0)
+    site.require(is_kept, rules.COMPLETES, text)
 
 
 def _shard(site, *words):

@@ -10,7 +10,7 @@ from raftkv.errors import RaftkvError
 from raftkv.server.server import Server
 from raftkv_cli.main import main
 from tests.server_sim import log
-from tests.server_sim.disasters.history import SPARES_CLUSTER, History
+from tests.server_sim.disasters.history import SPARES_CLUSTER, STAYS_STOPPED, STOPS_MAJORITY, History
 from tests.server_sim.hosts import SECRET, Host
 from tests.server_sim.world import tcp
 from tests.server_sim.world.network import NETWORK
@@ -18,6 +18,7 @@ from tests.server_sim.world.scheduler import SCHEDULER, Fiber, Process, current_
 
 POLL_S = 0.1
 DEADLINE_S = 60
+STOP_S = 12
 TIMEOUT_S = 6
 """The commands' --timeout."""
 
@@ -59,10 +60,12 @@ class Site:
     def __init__(self, root, rng, voters, standbys, *, has_backup):
         self.rng, self.history, self.own_machine = rng, History(), current_process().machine
         self._clients, self._keys = current_process(), (f"k{number}" for number in count(1))
-        self.hosts = [_host(number, root) for number in range(1, voters + standbys + 1)]
+        self.hosts = [new_host(number, root) for number in range(1, voters + standbys + 1)]
         self.voters, self.standbys = self.hosts[:voters], self.hosts[voters:]
         self.listed = self.voters
         """The hosts in the commands' --cluster."""
+        self.has_held = False
+        """Whether a node has ever been held."""
         self.location = root / "backups" if has_backup else None
         self._secret = root / "secret"
         self._secret.write_bytes(SECRET)
@@ -90,7 +93,7 @@ class Site:
 
         Server._reopen = watched
 
-    def wait(self, probe, timeout_s=DEADLINE_S):
+    def wait(self, probe, timeout_s=DEADLINE_S, poll_s=POLL_S):
         end_s = SCHEDULER.now_s + timeout_s
         while True:
             for host in self.hosts:
@@ -99,12 +102,44 @@ class Site:
                 raise self.history.verdict
             if (found := probe()) or SCHEDULER.now_s >= end_s:
                 return found
-            SCHEDULER.block(POLL_S)
+            SCHEDULER.block(poll_s)
 
     def pause(self, seconds):
         self.wait(lambda: False, seconds)
 
+    # Rules.
+
+    def require(self, is_kept, rule, text):
+        if not is_kept:
+            self.history.violate(rule, text)
+            self.pause(0)
+
+    def require_writes_of(self, witnesses):
+        """Check that the newest epoch has each write that one of `witnesses` or the backup had."""
+        before_read = dict(self.history.acknowledged)  # the clients go on writing
+        keys = self.wait(lambda: (leader := self.leader()) and self.call(leader, "SMEMBERS", "keys"))
+        self.history.check_keys(before_read, {key.decode() for key in keys}, witnesses)
+        self.pause(0)
+
+    def require_stop(self, former, present):
+        """Check that the hosts `former` leave the first epoch, also after a restart while the `present` ones are down."""
+
+        def is_former(host):
+            return host.node and host.node.cluster_id == self.history.epochs[0] and host.node.end_index
+
+        has_stopped = self.wait(lambda: not any(map(is_former, former)), STOP_S)
+        self.require(has_stopped, STOPS_MAJORITY, "the former majority still runs")
+        stopped = [host for host in former if not host.process]
+        self.kill(*present)
+        self.start(*stopped)
+        self.require(not self.wait(lambda: any(map(is_former, stopped)), 2), STAYS_STOPPED, "a stopped node runs again")
+        self.start(*present)
+
     # Nodes.
+
+    def held(self):
+        servers = {host: host.process.server for host in self.hosts if host.process}
+        return [host for host, server in servers.items() if server._recoveries and server._recoveries.is_held]
 
     def start(self, *hosts):
         for host in hosts:
@@ -138,6 +173,8 @@ class Site:
     def logged(self, host, event, fields):
         if event == "role_changed" and fields["role"] == "leader":
             self.history.elected(host)
+        elif event == "recovery_waiting":
+            self.has_held = True
         elif event == "node_listening":
             Fiber(self._clients, lambda process=host.process: self._keep_writing(host, process))
         elif event in ("foreign_error", "node_failed", "node_cannot_run") or "traceback" in fields:
@@ -188,13 +225,20 @@ class Site:
         options = "--cluster", members, "--secret-file", self._secret, "--timeout", TIMEOUT_S
         return Command(name, machine or self.own_machine, [str(word) for word in (*words, *options)])
 
+    def check(self, name, host):
+        """Return the exit code of `raftkv NAME` at `host`, and what it has printed."""
+        printed = sys.stdout.tell()
+        code = self.finish(Command(name, self.own_machine, [name, "--server", str(host.client)]))
+        return code, sys.stdout.getvalue()[printed:]
+
     def finish(self, command):
         assert self.wait(lambda: not command.is_alive, 2 * DEADLINE_S), "the command does not end"
         return command.code
 
 
-def _host(number, root):
-    name = f"n{number}"
-    host = Host(name, (), root, NETWORK.add_machine(f"192.0.2.{number}"), host_name=f"{name}.test")
+def new_host(number, root, name=None):
+    label = f"n{number}"
+    host = Host(label, (), root, NETWORK.add_machine(f"192.0.2.{number}"), host_name=f"{label}.test")
+    host.name = name or label
     host.move_to(host.address)
     return host

@@ -31,11 +31,6 @@ class Stage(Site):
         self.secret_file.write_bytes(SECRET)
         self.history.elected = lambda host: None  # a trial has several epochs, and may have several groups
 
-    def require(self, is_kept, rule, text):
-        if not is_kept:
-            self.history.violate(rule, text)
-            self.pause(0)
-
     # What the nodes hold.
 
     def running(self):
