@@ -14,6 +14,7 @@ import click
 import structlog
 from msgspec import structs
 
+from raftkv.admin.effects import note_change
 from raftkv.backup.location import disconnect
 from raftkv.backup.redaction import redacted
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
@@ -89,6 +90,7 @@ def recover_directory(
             check = partial(_check_backup, data, (backup_to or noted_location(disk)) if checks_backup else "")
             with progress_bar("recovering") as progress:
                 build_offline(disk, data, time.time_ns() // 1_000_000, progress, check)
+        note_change()
         kept_in = commit_replacement(disk, has_data=True)
     _print_result(found, data_dir / kept_in, is_sharded=data.source.shards is not None, as_json=as_json)
 

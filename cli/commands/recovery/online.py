@@ -14,14 +14,13 @@ from msgspec.structs import replace
 from raftkv.backup.location import check_location
 from raftkv.backup.redaction import redacted, without_password
 from raftkv.codec.recovery import BackupChoice
-from raftkv.errors import InvalidRequest, InvalidSettings, Uncertain
+from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.history.protocol import Moment, Time
 from raftkv.server.settings import check_name, flag
 from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.peer_options import PEER_SETTINGS, peer_ports
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import print_json, print_line
-from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.reporter import TerminalReporter
 
 if TYPE_CHECKING:
@@ -98,10 +97,9 @@ def _operation(ctx: click.Context, backup: BackupChoice | None, asked: str) -> O
 
 def run_online(ctx: click.Context, backup: BackupChoice | None, asked: str = "", *, only_shows: bool = False) -> None:
     """Run the command of `ctx`, which has `online_options` and --json. The arguments are those of `Wish`."""
-    operation, as_json, has_asked = _operation(ctx, backup, asked), ctx.params["as_json"], False
+    operation, as_json = _operation(ctx, backup, asked), ctx.params["as_json"]
 
     def confirm(findings: Findings | None) -> bool:
-        nonlocal has_asked
         if only_shows and as_json:
             print_json(findings)
         elif findings is None:
@@ -110,17 +108,9 @@ def run_online(ctx: click.Context, backup: BackupChoice | None, asked: str = "",
             _print_findings(findings, err=as_json)
             if not (only_shows or ctx.params["yes"]):
                 _ask(findings)
-        has_asked = not only_shows
-        return has_asked
+        return not only_shows
 
-    try:
-        with interrupt_on_sigterm():
-            recovered = asyncio.run(operation.run(confirm))
-    except KeyboardInterrupt as error:
-        if has_asked:
-            raise Uncertain("the command was interrupted, and the nodes may go on. Repeat it to follow them") from error
-        raise
-    if recovered is not None:
+    if (recovered := asyncio.run(operation.run(confirm))) is not None:
         (print_json if as_json else _print_result)(recovered)
 
 

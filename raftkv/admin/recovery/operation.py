@@ -16,6 +16,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from raftkv.admin.effects import changing
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.recovery import decision
 from raftkv.admin.recovery.decision import Choice, Survey
@@ -102,10 +103,13 @@ class Operation:
                 raise InvalidRequest(f"the cluster is sharded; give --group {choice.holding.group}")
             if not confirm(findings_of(survey, choice, self._wish.group)):
                 return None
-            recovery = await self._begin(survey, choice, backups)
-        elif not confirm(None):
+            with changing():  # an attempt that the nodes have abandoned has had no effect
+                recovery = await self._await_epoch(await self._begin(survey, choice, backups))
+        elif confirm(None):
+            with changing():  # the effect of the earlier command must not be denied either
+                recovery = await self._await_epoch(recovery)
+        else:
             return None
-        recovery = await self._await_epoch(recovery)
         try:
             return await self._await_completion(recovery)
         except (Unavailable, InvalidRequest) as error:
