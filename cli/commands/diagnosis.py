@@ -42,7 +42,8 @@ def health(admin: Admin, timeout: float, as_json: bool) -> None:
 
     Exits with 0 if there is a leader, a majority of the voters counts and has disk space, and a majority confirms a
     read. Exits with 1 otherwise, if no node answers, if the servers belong to different clusters, if a peer refuses
-    a restored node, or if the backup has forked or its settings keep the leader from making it. A cluster that serves with a member in trouble, or whose restore is unconfirmed, is reported as
+    a restored node, if a recovery is not complete, or if the backup has forked or its settings keep the leader from
+    making it. A cluster that serves with a member in trouble, or whose restore is unconfirmed, is reported as
     degraded, with exit code 0. In a sharded cluster, every group must pass. The groups must also reach each other,
     agree on their users and shared settings, and all have fresh scheduled backups if one has.
     """
