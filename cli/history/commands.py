@@ -89,9 +89,9 @@ def _given_options() -> bool:
 def purge(yes: bool, admin: Admin, as_json: bool) -> None:
     """Delete the history of every node, and the deleted data in it.
 
-    It also drops the changes that are kept for watches, and the past calls of machines. No earlier moment can be rebuilt
-    afterwards. Backups are not affected, and a continuous backup holds every value that was written. The exit code is 1
-    if a node was not purged, or past values are left.
+    It also drops the changes that are kept for watches, the replies that are kept for retries, and the past calls of
+    machines. No earlier moment can be rebuilt afterwards. Backups are not affected, and a continuous backup holds every
+    value that was written. The exit code is 1 if a node was not purged, or past values are left.
     """
     status = admin.status()
     if not yes:

@@ -288,6 +288,7 @@ RAFTKV.REVISIONS key [key ...]
 RAFTKV.EXEC {_TRANSACTION}
 RAFTKV.IMPORT {_TRANSACTION}
 RAFTKV.COMPACT revision change after
+RAFTKV.DROPREPLIES time
 RAFTKV.EXPECT key fingerprint command [arg ...]
 RAFTKV.HCAS key field value [IFEQ old | IFSHA256 digest] [KEEPTTL | PX milliseconds]
 RAFTKV.HTRACK key [PX milliseconds]

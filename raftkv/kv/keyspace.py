@@ -403,6 +403,7 @@ class Changes(Keyspace, Savepoints):
         "rank_moves",
         "rows",
         "rules",
+        "sessions_ms",
         "stored",
         "version",
     )  # fmt: skip
@@ -425,6 +426,10 @@ class Changes(Keyspace, Savepoints):
     overdue_visits = 0
     """How many `overdue_rows` the commands have visited."""
     first_due_ms: int | None = None
+    sessions_ms: int
+    """The session clock for this batch (`kv.sessions`)."""
+    drops_replies_before_ms = 0
+    """Sessions that were last used before this time on that clock lose their stored replies."""
     _made = 0
     """How many IDs `new_number` has allocated in this batch."""
     _slice_start = 0

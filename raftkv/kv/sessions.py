@@ -8,8 +8,8 @@ Invariants:
 
 * The table depends only on the log. Its in-memory copy changes only after the rows are in the store.
 * When the table is full, the least recently used session is evicted. A batch never ages out a session that it uses.
-* When replies take too much space, they are dropped before their session is. Duplicates are then still detected, and
-  get the reply `FORGOTTEN`.
+* When replies take too much space, or at a purge, they are dropped before their session is. Duplicates are then still
+  detected, and get the reply `FORGOTTEN`.
 * From version 10, a node's session knows the size of the replies that the node has not acknowledged, stored or not.
   `kv.deferral` limits it.
 
@@ -331,14 +331,23 @@ class SessionChanges(Struct, dict=True):
         for name in chain(idle, sorted(self._changed)):
             if self._sessions.size + self._more_bytes <= most:
                 return
-            session = self._find(name)
-            if session is not None and session.reply_rows:
-                self._delete_replies(name, session)
-                emptied = structs.replace(session, reply_rows=(), size=0)
-                if name in self._changed:
-                    self._changed[name] = emptied
-                else:
-                    self._emptied[name] = emptied
+            self._empty(name)
+
+    def drop_replies_before(self, before_ms: int) -> None:
+        """Drop the stored replies of the sessions that were last used before `before_ms`, and not by this batch."""
+        for name in self._by_last_use():
+            if name not in self._changed and self._sessions.table[name].used_ms < before_ms:
+                self._empty(name)
+
+    def _empty(self, name: bytes) -> None:
+        session = self._find(name)
+        if session is not None and session.reply_rows:
+            self._delete_replies(name, session)
+            emptied = structs.replace(session, reply_rows=(), size=0)
+            if name in self._changed:
+                self._changed[name] = emptied
+            else:
+                self._emptied[name] = emptied
 
     def _delete_replies(self, name: bytes, session: Session) -> None:
         for start, _, _ in session.reply_rows:

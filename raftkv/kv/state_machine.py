@@ -674,7 +674,7 @@ class KvMachine:
             changes.may_have_ttls = False
         if inline:
             changes.budget.limit_inline(min(self._steps_per_slice, MAX_INLINE_STEPS))
-        sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
+        changes.sessions_ms = sessions_ms = self._sessions.clock_after(before.sessions_ms, clock_ms - before.clock_ms)
         records = _NO_RECORDS
         if batch.scripts:
             records = replay.Replay(batch.scripts, batch.script_delays_ms)
@@ -735,6 +735,8 @@ class KvMachine:
         tables = (entry.sessions, entry.clients) if with_clients else (entry.sessions,)
         for each in tables:
             each.evict_expired()
+            if changes.drops_replies_before_ms:
+                each.drop_replies_before(changes.drops_replies_before_ms)
             changes.rows.update(each.rows)
         if entry.offsets is not before.offsets:
             changes.rows[OFFSETS_ROW] = encode_offsets(entry.offsets)

@@ -166,7 +166,7 @@ NOT_SENT: Final[dict[str, str]] = {
     ),
     **_each(
         "raftkv.ack raftkv.change raftkv.exec raftkv.import raftkv.index raftkv.once raftkv.read raftkv.revisions",
-        "raftkv.backup raftkv.compact raftkv.expect raftkv.history raftkv.hcas raftkv.htrack raftkv.hwatch",
+        "raftkv.backup raftkv.compact raftkv.dropreplies raftkv.expect raftkv.history raftkv.hcas raftkv.htrack raftkv.hwatch",
         "raftkv.session raftkv.shard raftkv.shards raftkv.status raftkv.transfer raftkv.waitbackup",
         reason="Redis has none",
     ),

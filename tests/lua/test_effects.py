@@ -128,6 +128,11 @@ def test_changes_of_whole_databases_are_replayed(call):
     assert rig.machine.read(command("GET", "k")) is None
 
 
+def test_an_entry_that_drops_replies_is_replayed():
+    """Effects have no field for that either."""
+    assert not commit(new_rig(), script("SET k v"), command("RAFTKV.DROPREPLIES", 1))[1]
+
+
 def test_effects_are_not_much_larger_than_the_calls():
     """A short call can change a long value, and the entry may have no room."""
     rig = new_rig()

@@ -25,6 +25,7 @@ from raftkv.kv.coordination import (
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.replies import CommandError
+from raftkv.kv.sessions import SessionChanges
 from raftkv.kv.versions.rules import Rules, Version8
 from raftkv.router.frontend.blocked_clients import BlockedClients
 from raftkv.tasks.locks import AttemptLocks
@@ -308,6 +309,19 @@ def every_watch_passes_a_gap(patch):
 def a_compaction_skips_the_feeds(patch):
     """A value that was deleted from a watched dict stays on disk."""
     patch.setattr(hash_feeds, "compact", lambda changes, up_to, first: None)
+
+
+@plant("purged-replies", by=Checks((test_compaction.test_the_replies_of_sessions_that_stay_idle_are_dropped,)))
+def a_purge_keeps_the_stored_replies(patch):
+    """A popped value stays on disk."""
+    patch.setattr(SessionChanges, "drop_replies_before", lambda changes, before_ms: None)
+
+
+@plant("purged-replies", by=simulated(FAILOVERS, "stored replies"))
+def a_purge_drops_the_newest_replies_too(patch):
+    """A retry that is under way loses its reply."""
+    drop = SessionChanges.drop_replies_before
+    patch.setattr(SessionChanges, "drop_replies_before", lambda changes, before_ms: drop(changes, 1 << 62))
 
 
 # Tasks

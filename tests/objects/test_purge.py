@@ -52,7 +52,7 @@ def has_secret(source):
     return SECRET in repr([saved, calls, journal.where.client().xrange("club")])
 
 
-def test_a_purge_erases_watched_values_and_interrupts_no_current_watch(make_node, tmp_path):
+def test_a_purge_erases_watched_and_popped_values_and_interrupts_no_current_watch(make_node, tmp_path):
     """Not even one on keys that have been quiet."""
     node = make_node().start()
     registry, people = raftkv.Registry(node), raftkv.ReplicatedDict(node, "people")
@@ -60,7 +60,8 @@ def test_a_purge_erases_watched_values_and_interrupts_no_current_watch(make_node
         registry.put("busy/a", SECRET)
         registry.delete("busy/a")
         people["alice"] = SECRET
-        del people["alice"]
+        with raftkv.connect(node.url) as client:  # whose session keeps the reply
+            assert raftkv.ReplicatedDict(client, "people").pop("alice") == SECRET
         assert [changes.get(timeout=10).key for _ in range(2)] == ["alice"] * 2
         run(node, *PURGE)
         registry.put("quiet/a", "next")
@@ -70,6 +71,10 @@ def test_a_purge_erases_watched_values_and_interrupts_no_current_watch(make_node
     files = [path for path in tmp_path.rglob("*") if path.is_file() and path.stat().st_size < 10**7]
     assert files
     assert not [path for path in files if SECRET.encode() in path.read_bytes()]
+
+
+def test_at_version_9_a_purge_says_that_the_stored_replies_are_left(make_node):
+    assert "kept for retries" in run(make_node(max_machine_version=9).start(), *PURGE, exit_code=1)
 
 
 @pytest.mark.parametrize("db", [0, 3])

@@ -23,9 +23,10 @@ from raftkv.objects.machine.purge import purge_machines
 from raftkv.polling import poll
 
 PURGE_TIMEOUT_S: Final = 600.0
-WATCH_GRACE_S: Final = 1.0
-"""How long the watches have to read the changes that are about to be dropped."""
+GRACE_S: Final = 1.0
+"""How long watches and retries have to read the changes and replies that are about to be dropped."""
 _COMPACT: Final = "RAFTKV.COMPACT"
+_DROP_REPLIES: Final = "RAFTKV.DROPREPLIES"
 
 
 class Purge(Struct):
@@ -44,7 +45,7 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
     result.left += _await_files(admin) + _purge_machines(admin)
     parts = [(f"{group.name}/", at_group(admin, group), group.status) for group in groups if group.status]
     for prefix, members, found in parts if groups else [("", admin, status)]:
-        left = [_compact_changes(members, found)]
+        left = [_compact_changes(members, found), _drop_replies(members)]
         for node in found.nodes:
             try:
                 if node.client is None:
@@ -93,7 +94,7 @@ def _compact_changes(group: Admin, status: ClusterStatus) -> str:
     try:
         revision, change, _ = cast("Any", group.ask(_COMPACT, "0", "0", ""))
         if revision > 1 or change:
-            time.sleep(WATCH_GRACE_S)
+            time.sleep(GRACE_S)
             after: bytes | None = b""
             while after is not None:
                 *_, after = cast("Any", group.ask(_COMPACT, str(revision), str(change), after))
@@ -101,6 +102,17 @@ def _compact_changes(group: Admin, status: ClusterStatus) -> str:
         if status.machine_version is None and "needs machine version" in str(error):
             return ""  # the node had no leader yet, so its status had no version
         return f"any past values of the registry and of watched dicts: {error}"
+    return ""
+
+
+def _drop_replies(group: Admin) -> str:
+    """Drop the replies that `group` keeps for retries, and describe a failure."""
+    try:
+        before_ms = group.ask(_DROP_REPLIES, "0")
+        time.sleep(GRACE_S)
+        group.ask(_DROP_REPLIES, str(before_ms))
+    except RaftkvError as error:
+        return f"any popped values among the replies that are kept for retries: {error}"
     return ""
 
 

@@ -19,7 +19,7 @@ When an entry is replayed, and why:
   than the replay, as after `APPEND` to a long value.
 - The disk or the quota is nearly full: the entry stays as small as it can.
 - A script was aborted: its calls have used IDs and budget, which a replay does not.
-- The entry flushes or swaps databases, or a session batch is rejected: too rare to need a format.
+- The entry flushes or swaps databases or drops replies, or a session batch is rejected: too rare to need a format.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def encode_effects(
     """
     if changes.cleared or changes.swapped or changes.observer is not None or changes.faults:
         return None
-    if any(result.problem for result in results):
+    if changes.drops_replies_before_ms or any(result.problem for result in results):
         return None
     rows = changes.rows
     if sum(map(len, rows)) + sum(map(len, filter(None, rows.values()))) > max_bytes:  # before copying them

@@ -416,7 +416,7 @@ class Model:
             return True
         if once.session.startswith(SESSION_PREFIX):
             known.last, known.used_ms = once.sequence, self._sessions_ms
-            self.coordination.apply(once, self._apply_member)
+            self.coordination.apply(once, self._apply_member, self._sessions_ms)
             return True
         [inner] = decode_logged(once.command)
         if once.waits and isinstance(inner, BlockingPop) and not any(map(self._list, inner.keys)):

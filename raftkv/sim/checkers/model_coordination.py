@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftkv.kv.command import Read, Write
-from raftkv.kv.commands.compaction import CompactChanges
+from raftkv.kv.commands.compaction import CompactChanges, DropReplies
 from raftkv.kv.commands.expect import Expect
 from raftkv.kv.commands.hash_tracking import CompareAndSetField, TrackHash, TrackHashFor
 from raftkv.kv.commands.hashes import GetField
@@ -197,7 +197,9 @@ class CoordinationModel:
         self._starts_ms: dict[int | None, dict[int, int]] = {}
         """By database and fence, when the tasks with a period were claimed."""
         self._expected: dict[tuple[bytes, int], _Expected] = {}
-        self._index = self._term = self._served_ms = self._clock_ms = 0
+        self._used_ms: dict[bytes, int] = {}
+        """By session, when its last command was applied, on the session clock."""
+        self._index = self._term = self._served_ms = self._clock_ms = self._sessions_ms = self._dropped_before_ms = 0
         self._rules = RULES[FIRST_VERSION]
 
     # Applying the log
@@ -228,8 +230,9 @@ class CoordinationModel:
         elif isinstance(command, BlockingClaim | BlockingTake):
             self._last_claims[command.claim.lease] = self._index, self._clock_ms
 
-    def apply(self, once: Once, others: Apply) -> None:
-        """Apply the next command of a session."""
+    def apply(self, once: Once, others: Apply, sessions_ms: int) -> None:
+        """Apply the next command of a session, at `sessions_ms` on the session clock."""
+        self._sessions_ms = self._used_ms[once.session] = sessions_ms
         if once.refusal is not None:
             expected = _Expected("reply", once.refusal.code)
         else:
@@ -270,6 +273,9 @@ class CoordinationModel:
                 return self._end_attempt(command, others)
             case CompactChanges():
                 return _Expected("watches", self._compact(command))
+            case DropReplies(before_ms=before_ms):
+                self._dropped_before_ms = max(self._dropped_before_ms, before_ms)
+                return _Expected("stored replies", self._sessions_ms + 1)
             case TrackHash():
                 return _Expected("watches", self._track(_FEED_MS))
             case TrackHashFor():
@@ -465,6 +471,10 @@ class CoordinationModel:
             raise Violation("acknowledged writes", f"{about}; it is not in the log")
         found: object = reply
         match reply:
+            case Failure(code="FORGOTTEN"):
+                if self._used_ms[session] < self._dropped_before_ms:
+                    return
+                raise Violation("stored replies", f"{about}; no purge has reached that reply")
             case Failure(code=code):
                 found = code
             case [int(token), granted] if expected.request is not None:

@@ -76,6 +76,7 @@ class Coordination:
             "modifier": programs.modifier,
             "transactor": programs.transactor,
             "dict watcher": programs.dict_watcher,
+            "reply purger": programs.reply_purger,
         }
         self._running: dict[str, Process] = {}
         self._phase = 0

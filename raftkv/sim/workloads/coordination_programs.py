@@ -19,7 +19,7 @@ from raftkv.kv.fingerprint import fingerprint
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, CoordinationModel
 from raftkv.sim.trace import Violation
-from raftkv.sim.workloads.processes import Call, Program
+from raftkv.sim.workloads.processes import Call, Exit, Program
 
 TASK_COUNTER: Final = b"tasks done"
 TASK_DATABASES: Final = (0, 7)
@@ -89,6 +89,8 @@ class _Session:
             once = _words(f"RAFTKV.ONCE {self._id.hex()} {self._sequence} {self._sequence - 1}")
             reply = yield from self._ask(Call(once + request, database=self.database))
             self._model.check_write(self._id, self._sequence, request, reply)
+            if _is_error(reply, "FORGOTTEN"):
+                raise Exit
             if not _needs_upgrade(reply):
                 return reply
             request = fallback or request
@@ -282,6 +284,13 @@ class Programs:
             yield 8 * self._think()
             revision, change, _ = yield from session.write([b"RAFTKV.COMPACT", *bounds, b""])
             bounds = [b"%d" % revision, b"%d" % change]
+
+    def reply_purger(self, spawn: Spawn) -> Program[None]:
+        """Drop the replies that were stored a moment ago, as a purge does."""
+        session, before_ms = self._session(), 0
+        while True:
+            yield 8 * self._think()
+            before_ms = yield from session.write(_words(f"RAFTKV.DROPREPLIES {before_ms}"))
 
     # Tasks
 

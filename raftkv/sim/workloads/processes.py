@@ -28,6 +28,10 @@ _MOVING: Final = 0.1
 """The share of calls for which a thread connects to another node although nothing has failed."""
 
 
+class Exit(Exception):  # it is no error
+    """Raised by a program to end its process."""
+
+
 @dataclass(frozen=True)
 class Call:
     """A request. If it `blocks`, `ready` may return the log index from which a node must not keep it waiting.
@@ -117,7 +121,7 @@ class Processes:
             return
         try:
             step = thread.program.send(reply)
-        except StopIteration:
+        except StopIteration, Exit:
             self.kill(process)
             return
         if isinstance(step, Call):

@@ -1,7 +1,9 @@
-"""RAFTKV.COMPACT drops the changes that are kept for watches."""
+"""RAFTKV.COMPACT drops the changes that are kept for watches, and RAFTKV.DROPREPLIES the replies kept for retries."""
 
+from raftkv.kv.commands.sessions import REPLY_LOST
 from raftkv.kv.coordination import hash_feeds, history
-from tests.kv.driver import Driver, rows_of
+from raftkv.kv.sessions import FORGOTTEN
+from tests.kv.driver import Driver, group, rows_of
 
 
 def compact(driver, revision=0, change=0, after=b""):
@@ -56,3 +58,25 @@ def test_each_command_drops_a_bounded_part_until_nothing_is_left(monkeypatch):
     assert (5 < commands < 20, holds(driver, b"secret")) == (True, False)
     assert driver.run("RAFTKV.REGISTRY.PUT k next") == revision + 1
     assert driver.run(f"RAFTKV.REGISTRY.WATCH {revision} 0 k")[0] == revision + 1
+
+
+def once(session, request):
+    return f"RAFTKV.ONCE {session * 32} 1 0 {request}"
+
+
+def test_the_replies_of_sessions_that_stay_idle_are_dropped():
+    """Those of clients and of nodes, and from a restarted machine too. No retry is applied again."""
+    driver = Driver()
+    driver.write("RPUSH jobs secret kept last", f"RAFTKV.SESSION {'a' * 32}", f"RAFTKV.SESSION {'b' * 32}")
+    pop = group(b"another node's..", 1, [once("a", "LPOP jobs")])
+    assert driver.groups(pop)[0].replies == [b"secret"]
+    before_ms = driver.run("RAFTKV.DROPREPLIES 0")
+    driver.pass_ms(1)
+    assert [driver.run(once("b", "LPOP jobs")), holds(driver, b"secret")] == [b"kept", True]
+    driver.run(f"RAFTKV.DROPREPLIES {before_ms}")
+    assert not holds(driver, b"secret")
+    restarted = Driver()
+    restarted.follow(driver.log)
+    for each in (driver, Driver(restarted.store)):
+        assert each.groups(pop)[0].replies == [FORGOTTEN]
+        assert each.write(once("a", "LPOP jobs"), once("b", "LPOP jobs"), "LLEN jobs") == [REPLY_LOST, b"kept", 1]
