@@ -17,8 +17,6 @@ from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.fs.purge import await_deleted_content
 from raftkv.history.protocol import COMMAND
 from raftkv.kv.databases import DATABASES
-from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.kv.versions.rules import RULES
 from raftkv.objects.machine.purge import purge_machines
 from raftkv.polling import poll
 
@@ -45,7 +43,7 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
     result.left += _await_files(admin) + _purge_machines(admin)
     parts = [(f"{group.name}/", at_group(admin, group), group.status) for group in groups if group.status]
     for prefix, members, found in parts if groups else [("", admin, status)]:
-        left = [_compact_changes(members, found), _drop_replies(members)]
+        left = [_compact_changes(members), _drop_replies(members)]
         for node in found.nodes:
             try:
                 if node.client is None:
@@ -87,10 +85,8 @@ def _purge_machines(admin: Admin) -> list[str]:
     return left
 
 
-def _compact_changes(group: Admin, status: ClusterStatus) -> str:
-    """Drop the changes that `group` keeps for watches, and describe a failure. At an older version, its nodes do that."""
-    if not RULES[status.machine_version or MACHINE_VERSION].compacts_changes:
-        return ""
+def _compact_changes(group: Admin) -> str:
+    """Drop the changes that `group` keeps for watches, and describe a failure."""
     try:
         revision, change, _ = cast("Any", group.ask(_COMPACT, "0", "0", ""))
         if revision > 1 or change:
@@ -99,8 +95,6 @@ def _compact_changes(group: Admin, status: ClusterStatus) -> str:
             while after is not None:
                 *_, after = cast("Any", group.ask(_COMPACT, str(revision), str(change), after))
     except RaftkvError as error:
-        if status.machine_version is None and "needs machine version" in str(error):
-            return ""  # the node had no leader yet, so its status had no version
         return f"any past values of the registry and of watched dicts: {error}"
     return ""
 
