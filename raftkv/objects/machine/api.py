@@ -27,7 +27,7 @@ class Machine(MachineBase):
 
     Each subclass becomes a dataclass. Its fields need defaults, because ``Bank()`` is the initial state.
 
-    If a saved state does not fit the class, a static method ``migrate_state(saved: dict) -> dict`` may convert it.
+    If a saved state does not fit the class, a static method ``migrate_fields(saved: dict) -> dict`` may convert it.
     """
 
     def __init_subclass__(cls, **options: Any) -> None:

@@ -315,8 +315,10 @@ class Definition:
         self.shape = shape_of({name: hints[name] for name in self.fields})
         self.typed_dicts = typed_dict_paths({name: hints[name] for name in self.fields})
         self._kind = kind
-        hook = getattr(kind, "migrate_state", None)
-        self.migration: Callable[[dict[str, Any]], object] | None = None if hasattr(hook, _MARK) else hook
+        hooks = (getattr(kind, name, None) for name in ("migrate_fields", "migrate_state"))
+        self.migration: Callable[[dict[str, Any]], object] | None = next(
+            (hook for hook in hooks if hook is not None and not hasattr(hook, _MARK)), None
+        )
 
     @cached_property
     def defaults(self) -> dict[str, object]:

@@ -17,7 +17,7 @@ from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, TypedSaved
 from raftkv.objects.machine.shapes import dropped_part, has_untyped_part, renumbered_member, retyped_field
 from raftkv.objects.machine.typed_snapshots import migration
-from raftkv.objects.machine.typed_snapshots.corrections import Corrector, attach_record_data
+from raftkv.objects.machine.typed_snapshots.corrections import Corrector, HookRefused, attach_record_data
 from raftkv.objects.machine.typed_snapshots.declared_types import types_for_loading, types_for_migration
 from raftkv.objects.values.value_parts import with_defaults
 
@@ -78,14 +78,14 @@ def load(kind: type[MachineBase], saved: TypedSaved, *, may_migrate: bool, accep
                 loaded, problem = _attempt(kind, result, migrated=True)
                 if loaded is None:
                     raise UnknownFormat(
-                        f"the result of {kind.__name__}.migrate_state does not load whole: {problem}; correct the hook"
+                        f"the result of the migration of {kind.__name__} does not load whole: {problem}; correct the hook"
                     )
     if loaded is None and may_migrate and accept_changes and saved.types is not None:
         loaded, _ = _attempt(kind, msgspec.structs.replace(saved, digest=None), accepted=True)
     if loaded is None:
         raise UnknownFormat(
             f"the snapshot does not match this {kind.__name__}: {problem}; undo the change of the class, or convert "
-            "the state in a static method migrate_state"
+            "the state in a static method migrate_fields"
         )
     return loaded
 
@@ -101,10 +101,12 @@ def _migrated(
             return TypedSaved({}, 0, msgspec.msgpack.encode(hook(msgspec.msgpack.decode(saved.state))))
         state, types = migration.migrate(kind, hook, saved.state, types)
         return TypedSaved({}, 0, state, types=types if keeps_types else None)
+    except HookRefused:
+        raise
     except Exception as error:
         if problem:
             raise UnknownFormat(
-                f"{kind.__name__}.migrate_state raised {error!r} on a state where {problem}; correct the hook"
+                f"the migration of {kind.__name__} raised {error!r} on a state where {problem}; correct the hook"
             ) from error
         return None
 

@@ -3,10 +3,10 @@
 `MachineState` gathers the facts and performs the actions. Each table is a total function, and the tests enumerate every
 combination of facts. The tables follow from four rules:
 
-1. *Other data needs consent.* The program gives it with `accept_changes=True`, or with a `migrate_state` that has
+1. *Other data needs consent.* The program gives it with `accept_changes=True`, or with a `migrate_fields` that has
    converted the state from which the replay starts.
 2. *A mistake is no consent.* Without `accept_changes=True`, a replay must keep every saved value. It may run because
-   `migrate_state` has failed, and would give past calls the effects of the new commands.
+   `migrate_fields` has failed, and would give past calls the effects of the new commands.
 3. *No change is silent.* A replay that changes or migrates the data logs a warning.
 4. *Only an opening machine is rewritten.* Afterwards the program has seen the state, so a difference stops it.
 """
@@ -38,7 +38,7 @@ def decide_replay(cause: ReplayCause, *, differs: bool, migrated: bool, loses_va
 
     Args:
         differs: its data is not that of the snapshot.
-        migrated: `migrate_state` has converted the state from which it started.
+        migrated: `migrate_fields` has converted the state from which it started.
         loses_values: it lacks a value of the snapshot, even under another name.
     """
     if loses_values and cause is not ReplayCause.ACCEPTED_CHANGES:

@@ -57,14 +57,14 @@ CALLS = [("pay", "a", Decimal("10.50")), ("pay", "a", Decimal("10.50")), ("order
 
 
 @contextmanager
-def release(edit, hook=""):
-    """Yield the edited class. `hook` is a line of `migrate_state` that changes the saved fields `s`."""
+def release(edit, hook="", hook_name="migrate_fields"):
+    """Yield the edited class. `hook` is a line of `migrate_fields` that changes the saved fields `s`."""
     source = SOURCE
     for old, new in edit.items():
         assert old in source
         source = source.replace(old, new)
     if hook:
-        source += f"\n    @staticmethod\n    def migrate_state(s):\n        {hook}\n        return s\n"
+        source += f"\n    @staticmethod\n    def {hook_name}(s):\n        {hook}\n        return s\n"
     with TemporaryDirectory() as directory:
         path = Path(directory, "shop.py")
         path.write_text(source)
@@ -88,9 +88,9 @@ def first_snapshot(edit=None, *, has_history=True):
     return msgpack.encode(saved if has_history else replace(saved, history=None))
 
 
-def reopened(snapshot, edit, hook="", *, accept=False):
+def reopened(snapshot, edit, hook="", *, accept=False, hook_name="migrate_fields"):
     """Return the repr of the edited machine after it has loaded `snapshot`, saved it, and restarted."""
-    with release(edit, hook) as kind:
+    with release(edit, hook, hook_name) as kind:
         state, restarted = MachineState(kind, accept_changes=accept), MachineState(kind)
         state.restore(snapshot)
         restarted.restore(state.snapshot())

@@ -36,7 +36,7 @@ def release(make, kind=list, *named, name="items", hook=None):
     members = {"__module__": __name__, "__annotations__": {"latest": Any, name: kind}, "add": add, "show": show}
     members |= {"latest": None, name: field(default_factory=list), **{one.__name__: one for one in named}}
     if hook:
-        members["migrate_state"] = staticmethod(hook)
+        members["migrate_fields"] = staticmethod(hook)
     return type("Shop", (raftkv.Machine,), members)
 
 

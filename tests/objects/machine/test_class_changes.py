@@ -277,13 +277,13 @@ class Renamed(raftkv.Machine):
 
 class Migrating(Renamed):
     @staticmethod
-    def migrate_state(saved):
+    def migrate_fields(saved):
         return {"cents": 100 * saved["total"]}
 
 
 class Forgetting(Renamed):
     @staticmethod
-    def migrate_state(saved):
+    def migrate_fields(saved):
         return saved
 
 

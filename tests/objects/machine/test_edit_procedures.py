@@ -44,8 +44,8 @@ class Cents(raftkv.Machine):
     cents: dict[str, int] = field(default_factory=dict)
 
     @staticmethod
-    def migrate_state(saved):
-        return {"cents": {item: int(100 * Decimal(text)) for item, text in saved["euros"].items()}}
+    def migrate_fields(saved):
+        return {"cents": {item: int(100 * euros) for item, euros in saved["euros"].items()}}
 
     @raftkv.command
     def add(self, item: str, euros: Decimal) -> Decimal:
@@ -55,7 +55,7 @@ class Cents(raftkv.Machine):
 
 class EurosAgain(Declared):
     @staticmethod
-    def migrate_state(saved):
+    def migrate_fields(saved):
         return {"euros": {item: Decimal("0.01") * cents for item, cents in saved["cents"].items()}}
 
 

@@ -28,6 +28,7 @@ DECLARE = DECLARE_MONEY | DECLARE_KINDS | {"lines: list": "lines: list[Line]"}
 MOVE = "s['funds'] = s.pop('money')"
 LEFT_OVER = "s['money'] = s.pop('cash')"
 REJECT = f"{MOVE}; assert not s['funds'], 'bad data'"
+AS_TEXT = "int(v.replace('.', ''))"
 
 
 def funds(expression):
@@ -78,31 +79,29 @@ EDITS = {
     "add a record's field": Row({"count: int": "count: int\n    note: str = ''"}, "", "count=3, note=''"),
     "rename a record's field": Row(UNITS, "", REFUSED),
     "make a record a named tuple": Row({"@dataclass\nclass Line": "class Line(NamedTuple)"}, "", KEPT),
-    # Hooks that work on plain values.
+    # Hooks that convert the state.
     "move a field": Row(RENAME, MOVE, KEPT),
     "move a field and raise the fee": Row(RENAME | FEE, MOVE, KEPT),
     "discard a field": Row(RENAME, "del s['money']", "funds={}"),
-    "convert to cents": Row(CENTS, funds("100 * Decimal(v)"), balance(1900)),
-    "convert the text to cents": Row(CENTS, funds("int(v.replace('.', ''))"), "{'a': 1900}"),
-    "add a bonus to text": Row(RENAME, funds("Decimal(v) + 5 if isinstance(v, str) else v"), balance(24)),
-    "compare with a member": Row(FLAGS, cards("v == Kind.CARD"), "{'a': True}"),
-    "compare with a renumbered member": Row(FLAGS | RENUMBER, cards("v == Kind.CARD"), "{'a': True}"),
-    "compare with a member's value": Row(FLAGS, cards("v == 1 and v in {1}"), "{'a': True}"),
+    "multiply": Row(CENTS, funds("100 * v"), balance(1900)),
+    "multiply a declared Decimal": Row(CENTS, funds("100 * v"), balance(1900), base=DECLARE_MONEY),
+    "convert and multiply": Row(CENTS, funds("100 * Decimal(v)"), balance(1900)),
+    "add a bonus": Row(RENAME, funds("v + 5"), balance(24)),
+    "find a member": Row(FLAGS, cards("v is Kind.CARD and v in {Kind.CARD}"), "{'a': True}"),
+    "find a declared member": Row(
+        FLAGS | {"dict[str, Kind]": "dict"}, cards("v is Kind.CARD"), "{'a': True}", base=DECLARE_KINDS
+    ),
+    "find a renumbered member": Row(FLAGS | RENUMBER, cards("v is Kind.CARD"), "{'a': True}"),
     "convert to a member": Row(FLAGS, cards("Kind(v) is Kind.CARD"), "{'a': True}"),
-    "a plain value is not the member itself": Row(FLAGS, cards("v is Kind.CARD"), "{'a': False}"),
     "edit records in place": Row(UNITS, "for v in s['lines']: v['units'] = v.pop('count')", "Line(who='a', units=3)"),
     "copy records to dicts": Row({"lines": "rows"}, rows("{**v}"), "[{'who': 'a', 'count': 3}]"),
-    # Hooks that expect typed values.
-    "multiply": Row(CENTS, funds("100 * v"), REFUSED),
-    "multiply a declared Decimal": Row(CENTS, funds("100 * v"), REFUSED, base=DECLARE_MONEY),
-    "multiply and raise the fee": Row(CENTS | FEE, funds("100 * v"), REFUSED),
-    "multiply and add a field": Row(CENTS | COUNTER, funds("100 * v"), REFUSED),
-    "multiply and drop a version": Row(CENTS | DROP_VERSION, funds("100 * v"), REFUSED),
-    "round": Row(RENAME, funds("round(v, 2)"), KEPT, REFUSED, RECOMPUTED),
-    "round and raise the fee": Row(RENAME | FEE, funds("round(v, 2)"), REFUSED),
-    "add a bonus": Row(RENAME, funds("v + 5"), KEPT, REFUSED, RECOMPUTED),
-    "format": Row(RENAME, funds("Decimal(f'{v:.2f}')"), KEPT, REFUSED, RECOMPUTED),
-    "read a member's name": Row(FLAGS, cards("v.name == 'CARD'"), REFUSED),
+    # Hooks that expect other types.
+    "multiply text": Row(CENTS, funds(AS_TEXT), REFUSED),
+    "multiply text and raise the fee": Row(CENTS | FEE, funds(AS_TEXT), REFUSED),
+    "multiply text and add a field": Row(CENTS | COUNTER, funds(AS_TEXT), REFUSED),
+    "multiply text and drop a version": Row(CENTS | DROP_VERSION, funds(AS_TEXT), REFUSED),
+    "strip text": Row(RENAME, funds("v.strip()"), KEPT, REFUSED, RECOMPUTED),
+    "strip text and raise the fee": Row(RENAME | FEE, funds("v.strip()"), REFUSED),
     "read a record's attribute": Row(NUMBERS, rows("v.count"), REFUSED),
     # Hooks whose results do not load.
     "forget a removed field": Row(RENAME | DROP_KINDS, MOVE, REFUSED),
@@ -125,7 +124,7 @@ ACCEPTED_EDITS = {
     "rename a record's field": Row(UNITS, LEFT_OVER, "units=3", REFUSED, RECOMPUTED),
     "renumber an enum": Row(RENUMBER, "", "<Kind.CARD: 3>", warning=RECOMPUTED),
     "add a bonus": Row(RENAME, funds("Decimal(v) + 5"), KEPT, balance(24), RECOMPUTED),
-    "multiply": Row(CENTS, funds("100 * v"), balance(1900), REFUSED, RECOMPUTED),
+    "multiply text": Row(CENTS, funds(AS_TEXT), balance(1900), REFUSED, RECOMPUTED),
     "convert and raise the fee": Row(CENTS | FEE, funds("100 * Decimal(v)"), balance(1700), balance(1900), RECOMPUTED),
 }
 
@@ -169,7 +168,13 @@ def test_accepted_changes_keep_the_calls_of_a_retired_command():
 
 def test_a_hook_that_fails_does_not_make_past_calls_pay_a_new_fee():
     with pytest.raises(UnknownFormat, match="AttributeError"):
-        reopened(first_snapshot(), {"kinds": "cards"} | FEE, cards("v.name"))
+        reopened(first_snapshot(), {"kinds": "cards"} | FEE, cards("v.upper()"))
+
+
+def test_no_replay_stands_in_for_a_hook_with_the_former_name():
+    """The replay would reproduce every saved value, without the bonus."""
+    with pytest.raises(UnknownFormat, match="rename the hook"):
+        reopened(first_snapshot(), RENAME, funds("Decimal(v) + 5"), hook_name="migrate_state")
 
 
 def test_the_warning_names_the_changed_field_the_cause_and_the_way_back(caplog):

@@ -1,7 +1,6 @@
 """A class that declares less than the one that saved a snapshot gets the same values, or is refused."""
 
-from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
@@ -128,70 +127,64 @@ def test_a_value_that_a_hook_moves_or_makes_keeps_its_type_in_an_untyped_field()
     assert migrated([150], list[int], lambda cents: [Decimal(cents[0]) / 100]) == [PRICE]
 
 
-def test_a_hook_cannot_calculate_with_the_text_of_a_declared_decimal():
-    with pytest.raises(UnknownFormat, match="as text"):
-        migrated(PRICE, Decimal, lambda price: int(price * 3), int)
+SCALARS = [ID, PRICE, DAY, time(3), timedelta(1), datetime(2024, 1, 2), Status.DONE, Right.READ | Right.WRITE]
 
 
-FINISHED = frozenset({Status.DONE})
-SEARCHES = {
-    "set": lambda values: [value in {Status.DONE} for value in values],
-    "constant": lambda values: [value in FINISHED for value in values],
-    "dict": lambda values: [{Status.DONE: 1}.get(value) for value in values],
-    "intersection": lambda values: len(set(values) & FINISHED),
-    "after other lookups": lambda values: [(Status(v).name, {"open": 0, "done": 1}[v], v in FINISHED) for v in values],
-}
+def given_to_hook(value, declared, *classes, kind=Any, **options):
+    given = []
+    options = {"field": "new", "hook": lambda saved: given.append(saved["part"]) or {}} | options
+    reopened(value, declared, release(kind, *classes, **options))
+    [part] = given
+    return part
 
 
-@pytest.mark.parametrize("declared", [list, list[Status]])
-@pytest.mark.parametrize("search", SEARCHES)
-def test_a_hook_that_would_miss_a_member_is_refused(search, declared):
-    with pytest.raises(UnknownFormat, match="set or dict misses"):
-        migrated([*Status], declared, SEARCHES[search])
+@pytest.mark.parametrize("original", SCALARS, ids=repr)
+def test_a_hook_gets_a_declared_scalar_with_its_type(original):
+    kind, value = type(original), {original: [original, None]}
+    assert exactly(given_to_hook(value, dict[kind, list[kind | None]])) == exactly(value)
 
 
-def test_a_hook_that_would_miss_a_key_is_refused():
-    with pytest.raises(UnknownFormat, match="set or dict misses"):
-        migrated({Status.DONE: 5}, dict, lambda counts: counts.get(Status.DONE, 0))
-
-
-@pytest.mark.parametrize("declared", [list, list[Status]])
 @pytest.mark.parametrize(
-    "is_done",
+    ("members", "expected"),
     [
-        lambda value: Status(value) in FINISHED,
-        lambda value: value in {"done"},
-        lambda value: value in (Status.DONE,),
-        lambda value: value in FINISHED or value == "done",
-        lambda value: {"open": Status.OPEN, "done": Status.DONE}[value] == value == Status.DONE,
+        ("LOWEST LOW HIGH", ["LOW", "HIGH"]),
+        ("LOW", ["LOW", 2]),
+        ("HIGH", [1, "HIGH"]),
     ],
 )
-def test_a_hook_that_finds_its_members_is_not_refused(is_done, declared):
-    assert migrated([*Status], declared, lambda values: [*map(is_done, values)], list[bool]) == [False, True]
+def test_a_hook_gets_the_members_of_an_edited_enum_by_name_and_a_deleted_one_as_its_value(members, expected):
+    old, new = Enum("Priority", "LOW HIGH"), Enum("Priority", members)
+    assert given_to_hook([*old], list[old], new) == [new.__members__.get(each, each) for each in expected]
 
 
-SCALARS = [ID, PRICE, DAY, time(3), timedelta(1), datetime(2024, 1, 2)]
+@pytest.mark.parametrize("others", [[], ["LOW HIGH", "LOW HIGH"], ["LOW MEDIUM"]])
+def test_a_hook_is_refused_unless_one_enum_is_the_saved_one(others):
+    old = Enum("Priority", "LOW HIGH")
+    with pytest.raises(UnknownFormat, match=r"needs the enum that the field part\[\] had"):
+        given_to_hook([*old], list[old], *(Enum("Other", members) for members in others))
+
+
+def test_of_two_equal_enums_a_hook_gets_the_one_that_is_declared_at_that_place():
+    old, twin, given = Enum("Light", "ON OFF"), Enum("Fan", "ON OFF"), []
+    before = make_dataclass("Room", [("light", old), ("size", str)])
+    after = make_dataclass("Room", [("light", old), ("size", int)])
+
+    def hook(saved):
+        given.append(saved["part"]["light"])
+        return {"part": saved["part"] | {"size": 1}}
+
+    assert reopened(before(old.ON, "1"), before, release(after, twin, hook=hook)).part == after(old.ON, 1)
+    assert given == [old.ON]
 
 
 @pytest.mark.parametrize("is_declared", [False, True])
 @pytest.mark.parametrize("original", SCALARS, ids=repr)
-def test_a_hook_that_would_miss_a_scalar_is_refused(original, is_declared):
-    kind = type(original) if is_declared else Any
-    for search in (
-        lambda keys: [key in {original} for key in keys],
-        lambda keys: original in keys,
-        lambda keys: deepcopy(keys).get(original),
-    ):
-        with pytest.raises(UnknownFormat, match="set or dict misses"):
-            migrated({original: 5}, dict[kind, int], search)
+def test_a_hook_with_the_former_name_is_refused_if_it_would_have_got_text_or_a_bare_value(original, is_declared):
+    declared = dict[type(original), int] if is_declared else dict
+    with pytest.raises(UnknownFormat, match="rename the hook to migrate_fields"):
+        given_to_hook({original: 1}, declared, hook_name="migrate_state")
 
 
-@pytest.mark.parametrize("original", SCALARS, ids=repr)
-def test_a_hook_that_finds_its_scalars_is_not_refused(original):
-    kind, text = type(original), msgspec.to_builtins(original)
-
-    def search(counts):
-        [key] = counts
-        return [counts[text], counts[key], key in {text}, key == original, msgspec.convert(key, kind) in {original}]
-
-    assert migrated({original: 1}, dict[kind, int], search) == [1] * 5
+def test_a_hook_with_the_former_name_still_gets_plain_values():
+    value = [{"a": (1, 0.5, b"", None)}, datetime(2024, 1, 2, tzinfo=UTC)]
+    assert given_to_hook(value, list, hook_name="migrate_state") == [{"a": [1, 0.5, b"", None]}, value[1]]

@@ -22,6 +22,7 @@ from uuid import UUID
 from msgspec import Struct, ValidationError, inspect, msgpack, structs
 
 from raftkv.dates import date, datetime
+from raftkv.errors import UnknownFormat
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.records import Correction, Step, StoredClass, Tag, Types
 from raftkv.objects.machine.shapes import dropped_part
@@ -38,6 +39,10 @@ _LEAVES: Final = (str, int, float, bool, bytes, bytearray, Decimal, UUID, date, 
 BUILT_IN: Final[dict[type, str]] = {kind: f"${kind.__name__.lower()}" for kind in (*_SEQUENCES, *_MAPPINGS, *_LEAVES)}
 """The tag of each built-in type, as in `tagged_json`."""
 UNTYPED: Final = Place()
+
+
+class HookRefused(UnknownFormat):
+    """A migration's hook was not run, because it would misread a value. No replay may stand in for it."""
 
 
 class Finder:
@@ -180,8 +185,25 @@ class Corrector:
         except (ValueError, TypeError, LookupError, NameError, ArithmeticError, RecursionError) as error:
             raise ValidationError(f"the stored types do not fit the state: {error!r}") from error
 
+    def is_scalar(self, tag: Tag) -> bool:
+        """Return whether `tag` stands for an enum, or for a built-in type without parts."""
+        return self.types.classes[tag].is_enum if isinstance(tag, int) else self._kinds[tag] in _LEAVES
+
+    def place_of_record(self, tag: Tag, plain: object) -> Place | None:
+        """Return the place of the record that was stored as `plain`, if its class still describes it."""
+        kind = self._kinds[tag]
+        if (
+            isinstance(tag, str)
+            or kind is None
+            or has_moved_fields(kind, self.types.classes[tag], msgpack.encode(plain))
+        ):
+            return None
+        return place_of(kind)
+
     def corrected_scalar(self, correction: Correction, plain: object) -> object:
-        """Return the value that was stored as `plain`, or `plain` itself if its enum or member is gone."""
+        """Return the value that was stored as `plain` for a hook, or `plain` itself if it was a member that is gone."""
+        if isinstance(correction.tag, int) and self._kinds[correction.tag] is None:
+            raise missing_enum(f"the enum {self.types.classes[correction.tag].name}")
         try:
             return self._apply(correction, plain, UNTYPED)
         except Exception:  # an enum's `_missing_` may raise anything for a deleted member
@@ -300,6 +322,14 @@ class Corrector:
         if data != msgpack.encode(record) and _loses_data(data, msgpack.encode(with_defaults(record))):
             self.has_dropped = True
         return self._with_parts(correction, record, place_of(kind))
+
+
+def missing_enum(which: str) -> HookRefused:
+    """Return the refusal to give a hook the bare values of an enum, with which it could not find its members."""
+    return HookRefused(
+        f"the migration needs {which}, which this program lacks or has twice; until the state is migrated, define or "
+        "import that enum once in the machine's module, with the members that were saved"
+    )
 
 
 def _loses_data(stored: bytes, loaded: bytes) -> bool:

@@ -1,7 +1,7 @@
 """Recovers the types that the class which saved a snapshot had declared, from the shape that the snapshot records.
 
 A class with ``dict[str, Decimal]`` stores text and no corrections. A class with a bare dict, as after a rollback, needs
-them, and so does `migrate_state`. Scalars are recovered. Sets, tuples and records are only reported, because an older
+them, and so does `migrate_fields`. Scalars are recovered. Sets, tuples and records are only reported, because an older
 program may as well have kept lists and dicts there.
 """
 
@@ -9,25 +9,20 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import time, timedelta
-from decimal import Decimal
 from enum import Enum
 from typing import Any, Final
-from uuid import UUID
 
 import msgspec
 from msgspec import msgpack
 
-from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.records import Correction, Shape, Step, TypedSaved, Types
 from raftkv.objects.machine.shapes import enum_members, has_untyped_part, member_name, record_fields
-from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Finder, place_of_state
+from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Finder, missing_enum, place_of_state
 from raftkv.objects.machine.typed_snapshots.known_classes import describe
-from raftkv.objects.machine.typed_snapshots.state_parts import Place, keys_by_step
+from raftkv.objects.machine.typed_snapshots.state_parts import STORED_AS_TEXT, Place, keys_by_step
 
-_STORED_AS_TEXT: Final = {kind.__name__.lower(): kind for kind in (Decimal, UUID, date, datetime, time, timedelta)}
-_RECOVERED: Final = frozenset({*_STORED_AS_TEXT, "enum"})
+_RECOVERED: Final = frozenset({*STORED_AS_TEXT, "enum"})
 
 
 def types_for_loading(kind: type[MachineBase], saved: TypedSaved) -> tuple[Types | None, list[str]]:
@@ -95,7 +90,11 @@ class _Recovery:
             correction = self._of_collection(value, path, place, found.get(step) or Correction())
             if correction.parts or correction.keys:
                 found[step] = correction
-        elif step not in found and (place is None or self._everywhere) and (scalar := self._of_scalar(value, path)):
+        elif (
+            step not in found
+            and (place is None or self._everywhere)
+            and (scalar := self._of_scalar(value, path, place))
+        ):
             found[step] = scalar
 
     def _of_collection(self, value: Any, path: str, place: Place | None, stored: Correction) -> Correction:
@@ -135,20 +134,22 @@ class _Recovery:
         records = (fields for known, fields in self._known.items() if not issubclass(known, Enum))
         return "dict" not in names and any(not fields.keys().isdisjoint(value) for fields in records)
 
-    def _of_scalar(self, value: Any, path: str) -> Correction | None:
+    def _of_scalar(self, value: Any, path: str, place: Place | None) -> Correction | None:
         names = self._shape[path]
         if value is None or type(value).__name__ in names:
             return None
-        kind = next((_STORED_AS_TEXT[name] for name in names if name in _STORED_AS_TEXT), None)
+        kind = next((STORED_AS_TEXT[name] for name in names if name in STORED_AS_TEXT), None)
         if kind is not None and isinstance(value, str):
             return self._finder.find(msgspec.convert(value, kind), value, UNTYPED)
-        member = self._member(value, path) if "enum" in names else None
+        if "enum" not in names:
+            return None
+        if path not in self._enums:
+            self._enums[path] = self._enums_like(enum_members(self._shape, path), place or UNTYPED)
+        member = self._member_for_hook(value, path) if self._everywhere else self._member(value, path)
         return None if member is None else self._finder.find(member, value, UNTYPED)
 
     def _member(self, value: Any, path: str) -> Enum | None:
         """Return the member for `value`. It stays plain, and is not lost, if the program has no such enum."""
-        if path not in self._enums:
-            self._enums[path] = self._enums_like(enum_members(self._shape, path))
         enums = self._enums[path]
         if len(enums) == 1:
             with suppress(ValueError):
@@ -160,12 +161,31 @@ class _Recovery:
             self.lost.add(path)
         return None
 
-    def _enums_like(self, members: dict[str, str]) -> list[Any]:
-        """Return the known enums that have the most in common with `members`, which maps values to names."""
+    def _member_for_hook(self, value: Any, path: str) -> Enum | None:
+        """Return the member that has the saved name, or else a new one with `value`. A deleted member has neither."""
+        if len(self._enums[path]) != 1:
+            raise missing_enum(f"the enum that the field {path} had")
+        [enum] = self._enums[path]
+        member: Enum | None = enum.__members__.get(member_name(self._shape, path, value))
+        if member is None:
+            with suppress(Exception):  # an enum's `_missing_` may raise anything
+                if enum(value).name not in enum_members(self._shape, path).values():
+                    member = enum(value)
+        return member
+
+    def _enums_like(self, members: dict[str, str], place: Place) -> list[Any]:
+        """Return the known enums that have the most in common with `members`, which maps values to names.
+
+        For a hook, an enum must also be declared at the same `place`, or have only gained or only lost members.
+        """
         scores = {
             known: (len(own.items() & members.items()), len({*own.values()} & {*members.values()}), -len(own))
             for known, own in self._known.items()
             if issubclass(known, Enum) and self._finder.known.names[known]
         }
         best = max(scores.values(), default=(0, 0, 0))
-        return [known for known, score in scores.items() if score == best and best[1]]
+        found = [known for known, score in scores.items() if score == best and best[1]]
+        if not self._everywhere:
+            return found
+        is_edited = best[1] == min(len(members), -best[2])
+        return [known for known in found if known in place.enums] or (found if is_edited else [])

@@ -1,100 +1,35 @@
-"""Carries the types of a typed snapshot through `migrate_state`.
+"""Carries the types of a saved state through `migrate_fields`.
 
-The hook gets plain values, as from any snapshot. Each that has a correction is an instance of a subclass which holds it,
-so a value gets its type back wherever the hook moves it. A value that the hook creates keeps its own type.
-
-A hook may take such a scalar for the original. So it equals the original, and arithmetic on its text is refused, as
-is a search for it in a set or dict of originals.
+The hook gets each scalar with its type. Collections and records arrive as lists and dicts, because their classes may have
+changed. A plain value that has a correction is an instance of a subclass which holds it, so it gets its type back wherever
+the hook moves it. A value that the hook creates keeps its own type.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Final, NoReturn
+from typing import Any, Final
+from uuid import UUID
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from raftkv.dates import datetime
+from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import MachineBase
 from raftkv.objects.machine.records import Correction, Types
-from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder
-from raftkv.objects.machine.typed_snapshots.member_lookups import MemberLookups
-from raftkv.objects.machine.typed_snapshots.state_parts import keys_by_step, parts_by_step, step_of
-from raftkv.objects.values import tagged_json
+from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder, HookRefused
+from raftkv.objects.machine.typed_snapshots.state_parts import Place, keys_by_step, parts_by_step, step_of
 from raftkv.objects.values.record_fields import field_names
-from raftkv.objects.values.value_parts import as_stored
+from raftkv.objects.values.value_parts import as_stored, walk
 
-
-class _Scalar:
-    """Mixin for a plain scalar that also equals the `original`, such as an enum's member or a UUID."""
-
-    original: Any
-    lookups: MemberLookups
-
-    def __eq__(self, other: object) -> bool:
-        if isinstance(self.original, Enum):  # an IntEnum's member compares by value, even if it has been renumbered
-            if other is self.original and not isinstance(other, _SCALARS):
-                self.lookups.note_match()
-                return True
-            return super().__eq__(other)
-        if isinstance(other, Enum) and type(self.original) in _SCALARS:  # the new class does not name its enum
-            other = other.value
-        if super().__eq__(other) is True:
-            return True
-        if self.original == (other.original if isinstance(other, _Scalar) else other):
-            self.lookups.note_match()
-            return True
-        return NotImplemented
-
-    def __ne__(self, other: object) -> bool:
-        return not self == other
-
-    def __hash__(self) -> int:
-        return self.lookups.choose_hash(self.original, super().__hash__())
-
-
-class _QuantityText(_Scalar, str):
-    """The text of a Decimal or timedelta. A plain str would be repeated, concatenated, and sorted by its digits."""
-
-    def __mul__(self, other: object) -> NoReturn:
-        self._refuse()
-
-    def __rmul__(self, other: object) -> NoReturn:
-        self._refuse()
-
-    def __add__(self, other: str) -> str:
-        if isinstance(other, _QuantityText):
-            self._refuse()
-        return str(self) + other
-
-    def __lt__(self, other: str) -> bool:
-        return self.original < other.original if isinstance(other, _QuantityText) else super().__lt__(other)
-
-    def __le__(self, other: str) -> bool:
-        return self.original <= other.original if isinstance(other, _QuantityText) else super().__le__(other)
-
-    def __gt__(self, other: str) -> bool:
-        return self.original > other.original if isinstance(other, _QuantityText) else super().__gt__(other)
-
-    def __ge__(self, other: str) -> bool:
-        return self.original >= other.original if isinstance(other, _QuantityText) else super().__ge__(other)
-
-    def _refuse(self) -> NoReturn:
-        name = type(self.original).__name__
-        raise TypeError(f"migrate_state gets a {name} as text; call msgspec.convert(value, {name}) first")
-
-
-_SCALARS: Final = (str, int, float, bytes)
 _CARRIERS: Final[dict[type, type]] = {
-    **{kind: type(kind.__name__, (_Scalar, kind), {}) for kind in _SCALARS},
-    **{kind: type(kind.__name__, (kind,), {}) for kind in (list, tuple, dict)},
+    kind: type(kind.__name__, (kind,), {}) for kind in (list, tuple, dict, str, int, float, bytes)
 }
-_QUANTITY_CARRIER: Final = type("str", (_QuantityText,), {})
-_PLAIN: Final[dict[type, type]] = {carrier: kind for kind, carrier in _CARRIERS.items()} | {_QUANTITY_CARRIER: str}
+_PLAIN: Final = {carrier: kind for kind, carrier in _CARRIERS.items()}
+_TYPED_SCALARS: Final = (Enum, Decimal, UUID, date, time, timedelta, bytearray)
 
 
 def migrate(
@@ -103,58 +38,63 @@ def migrate(
     """Return the state that `hook` makes of `state`, and its types.
 
     Raises:
-        TypeError: The result depends on a search for a plain value among originals, which misses.
+        HookRefused: The hook would get a value in another form than it expects.
         Exception: Anything that the hook raises.
     """
     stored = types or Types({}, [], [])
-    corrector = Corrector(kind, stored, migrated=True)
+    corrector, finder = Corrector(kind, stored, migrated=True), Finder(kind, types)
+    fields = _attached(msgpack.decode(state), Correction(parts=stored.fields), UNTYPED, corrector)
+    if hook != getattr(kind, "migrate_fields", None):
+        _check_plain(kind, fields)
+    plain, correction = _detached(hook(fields), finder)
+    return msgpack.encode(plain), finder.types(correction)
 
-    def run(lookups: MemberLookups) -> tuple[bytes, Types]:
-        finder = Finder(kind, types)
-        result = hook(_attached(msgpack.decode(state), Correction(parts=stored.fields), corrector, lookups))
-        plain, correction = _detached(result, finder)
-        return msgpack.encode(plain), finder.types(correction)
 
-    migrated = run(usual := MemberLookups())
-    for site in usual.hashed:
-        probe = MemberLookups(site)
-        try:
-            other, _ = run(probe)
-        except Exception:  # a lookup by the plain value misses in this run
-            other = b""
-        if probe.matches - usual.matches and other != migrated[0]:
-            raise TypeError(
-                "migrate_state gets an enum's member as its value, and a UUID, Decimal, date or time as text, so a lookup "
-                "in a set or dict misses; convert first, as in Status(value) in {Status.DONE} or str(day) in saved_days"
+def _check_plain(kind: type[MachineBase], fields: dict[str, Any]) -> None:
+    """A hook with the name `migrate_state` was written for text and the values of enums."""
+    for path, part in walk(fields):
+        if isinstance(part, _TYPED_SCALARS) and not (isinstance(part, datetime) and part.tzinfo):
+            raise HookRefused(
+                f"{kind.__name__}.migrate_state expects plain values, but saved{path} has type {type(part).__name__}; "
+                "rename the hook to migrate_fields, and let it expect enum members, Decimals, UUIDs and dates instead "
+                "of their values and texts"
             )
-    return migrated
 
 
-def _attached(value: Any, correction: Correction | None, corrector: Corrector, lookups: MemberLookups) -> Any:
-    """Return `value` with each corrected part in a carrier."""
-    if correction is None:
+def _attached(value: Any, correction: Correction | None, place: Place, corrector: Corrector) -> Any:
+    """Return `value` with its scalars restored, and each corrected part that stays plain in a carrier.
+
+    `place` is typed only within a corrected record, for whose declared fields a snapshot has no corrections.
+    """
+    if correction is None and not place.is_typed:
         return value
+    correction = correction or Correction()
+    if correction.tag is not None:
+        if corrector.is_scalar(correction.tag):
+            return _carried(corrector.corrected_scalar(correction, value), correction)
+        place = corrector.place_of_record(correction.tag, value) or place
+    if not isinstance(value, dict | list | tuple):
+        return place.parsed(value)
     parts = {
-        step: _attached(part, correction.parts.get(step), corrector, lookups)
+        step: _attached(part, correction.parts.get(step), place.of_part(step), corrector)
         for step, part in parts_by_step(value).items()
     }
     if isinstance(value, dict):
         keys = keys_by_step(value)
         value = {
-            _attached(keys[step], correction.keys.get(step), corrector, lookups): parts[step]
+            _attached(keys[step], correction.keys.get(step), place.of_keys(), corrector): parts[step]
             for step in correction.order or keys
         }
-    elif isinstance(value, list | tuple):
+    else:
         value = type(value)(parts.values())
-    elif isinstance(value, datetime):  # the same instant, in its own zone
-        return tagged_json.decode(correction.data)
-    if correction.tag is None or type(value) not in _CARRIERS:
-        return value
-    original = corrector.corrected_scalar(correction, value) if type(value) in _SCALARS else None
-    is_quantity = isinstance(value, str) and isinstance(original, Decimal | timedelta)
-    carrier = _QUANTITY_CARRIER(value) if is_quantity else _CARRIERS[type(value)](value)
-    carrier.correction, carrier.original, carrier.lookups = correction, original, lookups
-    return carrier
+    return _carried(value, correction)
+
+
+def _carried(value: Any, correction: Correction) -> Any:
+    if correction.tag is not None and type(value) in _CARRIERS:
+        value = _CARRIERS[type(value)](value)
+        value.correction = correction
+    return value
 
 
 def _detached(value: Any, finder: Finder) -> tuple[Any, Correction | None]:

@@ -6,14 +6,22 @@ part in a dict and in the record that has replaced it, or under a UUID and under
 
 from __future__ import annotations
 
-from typing import Any
+from contextlib import suppress
+from datetime import time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
 
 import msgspec
 from msgspec import UNSET, inspect
 
+from raftkv.dates import date, datetime
 from raftkv.objects.machine.records import Step
 from raftkv.objects.machine.type_check import alternatives, types_at
 from raftkv.objects.values.record_fields import field_names
+
+STORED_AS_TEXT: Final = {kind.__name__.lower(): kind for kind in (Decimal, UUID, date, datetime, time, timedelta)}
+"""By their names in a shape."""
 
 
 def keys_by_step(items: dict[Any, Any]) -> dict[Step, Any]:
@@ -53,14 +61,24 @@ class Place:
     Attributes:
         is_typed: Whether a type is declared there.
         accepts_anything: Whether `Any`, `object` or a bare collection's element is declared there.
+        enums: The enums that are declared there.
     """
 
     def __init__(self, *kinds: inspect.Type) -> None:
         self._kinds = [alternative for kind in kinds for alternative in alternatives(kind)]
         self.accepts_anything = any(isinstance(kind, inspect.AnyType | inspect.CustomType) for kind in self._kinds)
         self.is_typed = bool(kinds) and not self.accepts_anything
+        self.enums = [kind.cls for kind in self._kinds if isinstance(kind, inspect.EnumType)]
         self._has_fields = any(hasattr(kind, "fields") or isinstance(kind, inspect.TupleType) for kind in self._kinds)
         self._inner: dict[object, Place] = {}
+
+    def parsed(self, plain: object) -> object:
+        """Return the member, or the value of `STORED_AS_TEXT`, for which `plain` stands here. Otherwise return `plain`."""
+        names = [type(kind).__name__.removesuffix("Type").lower() for kind in self._kinds if isinstance(plain, str)]
+        for kind in (*self.enums, *filter(None, map(STORED_AS_TEXT.get, names))):
+            with suppress(msgspec.ValidationError):
+                return msgspec.convert(plain, kind)
+        return plain
 
     def of_keys(self) -> Place:
         """Return the place of the keys of a dict that is here."""
