@@ -11,6 +11,9 @@ from typing import Any
 class Hooks:
     """What the library reports. The arguments are untyped, because their modules are layered above this one."""
 
+    checks_queries = False
+    """Whether every call of a machine's query is checked for a change of the state."""
+
     def client_created(self, client: Any) -> None:
         """Handle a new client, before its first call."""
 

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 class HooksForTests(hooks.Hooks):
     """The hooks of a process that has imported `raftkv.testing`."""
 
+    checks_queries = True
+
     def client_created(self, client: BaseClient | Dedicated) -> None:
         from raftkv.testing import redirection
 

@@ -1,13 +1,16 @@
 """Calls that would give a wrong result are refused by default: converted arguments, and queries that write."""
 
+import itertools
 from dataclasses import field
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 import raftkv
+import raftkv.testing
 from raftkv.objects.machine.state import MachineState
 
 
@@ -29,11 +32,15 @@ class Notes(raftkv.Machine):
         return self.items[len(self.items) if fails else 0]
 
 
-def holding(*items):
-    state = MachineState(Notes)
+def add(state, item, **fields):
+    state.apply(msgspec.msgpack.encode(replace(state.call("add", (item,), {}), **fields)), 2)
+
+
+def holding(*items, kind=Notes):
+    state = MachineState(kind)
     state.apply(state.activation_record({"add": 1}), 1)
     for item in items:
-        state.apply(msgspec.msgpack.encode(state.call("add", (item,), {})), 2)
+        add(state, item)
     return state
 
 
@@ -56,25 +63,100 @@ def test_every_query_of_a_small_state_is_undone_if_it_changes_that(fails):
     assert state.machine.items == [2, 1]
 
 
-def test_a_frequent_query_is_checked_seldom_and_still_caught():
-    state, snapshots = holding("b", "a" * 4_000), []
-    for _ in range(100):
-        state.query("first", (), {}, False)
+LARGE = "b", "a" * 10_000
+
+
+def test_a_query_of_a_state_of_n_kib_is_checked_in_every_nth_call():
+    state, snapshots = holding(*LARGE), []
     snapshot = state.machine.snapshot
     state.machine.snapshot = lambda: snapshots.append(None) or snapshot()
-    for _ in range(175):
+    for _ in range(100):
         state.query("first", (), {}, False)
     assert len(snapshots) == 2 * 10
-    with pytest.raises(raftkv.InvalidRequest, match="is a query but changes"):
-        state.query("first", (True,), {}, False)
 
 
-def test_a_large_state_is_serialised_only_for_a_querys_first_calls():
-    state = holding("b", "a" * 10_000)
-    for _ in range(10):
+def test_a_query_that_always_changes_a_large_state_is_always_refused():
+    state = holding(*LARGE)
+    for _ in range(3):
         with pytest.raises(raftkv.InvalidRequest, match="is a query but changes"):
             state.query("first", (True,), {}, False)
-    for _ in range(10):
-        state.query("has", ("b",), {}, False)
-    state.machine.snapshot = pytest.fail
-    assert state.query("has", ("b",), {}, False)
+
+
+def sorted_unchecked(state):
+    """Return `state` after a query has sorted its items in a call that is not checked."""
+    for sorts in (False, True):
+        state.query("first", (sorts,), {}, False)
+    assert state.machine.items == sorted(state.machine.items)
+    return state
+
+
+def test_the_change_of_an_unchecked_query_is_neither_saved_nor_recorded():
+    assert sorted_unchecked(holding(*LARGE)).snapshot() == holding(*LARGE).snapshot()
+    queried, other = sorted_unchecked(holding(*LARGE)), holding(*LARGE)
+    for state in (queried, other):
+        add(state, "c", id=b"id", checked=True)
+    assert queried.outcomes.receipt(b"id") == other.outcomes.receipt(b"id")
+
+
+def counting(calls):
+    """Return a class that notes each run of its command in `calls`. It draws a new value, or shares one, on request."""
+
+    class Counting(Notes):
+        @raftkv.command
+        def add(self, item: Any, price: Decimal = Decimal(1)) -> None:
+            calls.append(item)
+            self.items.append(f"c{len(calls)}" if item == "draw" else self.items[-1] if item == "share" else item)
+
+    return Counting
+
+
+def test_undoing_queries_does_not_draw_the_values_of_a_command_again():
+    """Such a command is a mistake, but its caller has seen the first value."""
+    state = holding(*LARGE, "draw", kind=counting([]))
+    for _ in range(2):
+        state.query("first", (), {}, False)
+    state.snapshot()
+    assert state.machine.items[-1] == "c3"
+
+
+@pytest.mark.parametrize("first", [[], [[], "share"]], ids=["saved", "cannot be saved"])
+def test_undoing_queries_replays_each_command_only_a_few_times(first):
+    calls = []
+    state = holding(*LARGE, *first, kind=counting(calls))
+    for number in range(200):
+        state.query("first", (), {}, False)
+        add(state, number, id=b"%d" % number, checked=True)
+    assert len(calls) < 10 * 200
+
+
+def test_every_query_is_checked_in_a_process_that_uses_the_testing_module(node):
+    with Notes.replicated(node, "checked notes", check=False) as notes:
+        for item in LARGE:
+            notes.add(item)
+        assert notes.first() == "b"
+        with pytest.raises(raftkv.InvalidRequest, match="is a query but changes"):
+            notes.first(True)
+
+
+def with_header(headers):
+    class Stamped(Notes):
+        def snapshot(self):
+            return msgspec.msgpack.encode([next(headers), self.items])
+
+        def restore(self, snapshot):
+            self.items = msgspec.msgpack.decode(snapshot)[1]
+
+    return Stamped
+
+
+@pytest.mark.parametrize("ticks", [1, 2, 3, 7])
+def test_a_query_is_answered_although_the_snapshot_has_a_time_or_a_nonce(ticks):
+    state = holding(2, 1, kind=with_header(number // ticks for number in itertools.count()))
+    assert [state.query("first", (), {}, True) for _ in range(20)] == [2] * 20
+
+
+def test_a_query_that_changes_a_state_with_its_own_stable_format_is_refused():
+    state = holding(2, 1, kind=with_header(itertools.repeat(0)))
+    with pytest.raises(raftkv.InvalidRequest, match="is a query but changes"):
+        state.query("first", (True,), {}, False)
+    assert state.machine.items == [2, 1]
