@@ -196,7 +196,7 @@ def _call(state: MachineState, kind: type[Machine], step: Call, time_ms: int) ->
     if step.version == 0:
         query = definition_of(kind).queries[step.name]
         try:
-            return Returned(query.run(state.machine, query.arguments(step.arguments)))
+            return Returned(query.run(state.machine, query.arguments(step.arguments))[1])
         except COMMAND_ERRORS as error:
             return Raised(error)
     if step.version > state.version(step.name):

@@ -12,6 +12,7 @@ Defining and enqueueing::
     signature.py  encodes and checks arguments and results by the function's annotations
     values.py     encodes one of them
     datetimes.py  keeps the UTC offsets in such a value
+    tagged_values.py  keeps the types that no annotation covers
     cron.py       schedules, and the thread that fires them
     stored_schedules.py  the schedules that programs make at run time
     cron_times.py the times of a cron expression in a time zone

@@ -13,8 +13,6 @@ from contextlib import AbstractContextManager, contextmanager
 from itertools import accumulate
 from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Protocol, TypeVar, Unpack, get_args, overload
 
-import msgspec
-
 from raftkv.client.command import AnyCommand, Value, read, write
 from raftkv.client.operation import operation
 from raftkv.client.replies import as_is
@@ -34,6 +32,7 @@ from raftkv.tasks.task import (
     check_options,
     check_together,
 )
+from raftkv.tasks.values import ValueCodec
 
 _PAGE: Final = 200
 _PARENTS_PER_TRANSACTION: Final = 20_000
@@ -285,7 +284,7 @@ class TasksOperations(Coordinated):
 
     def _decode(self, name: str, payload: bytes) -> Any:
         task = self.registered.get(name)
-        return msgspec.msgpack.decode(payload) if task is None else task.signature().decode_result(payload)
+        return ValueCodec(Any).decode(payload) if task is None else task.signature().decode_result(payload)
 
 
 class Tasks(TasksOperations, Threaded):

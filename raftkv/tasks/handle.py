@@ -18,6 +18,8 @@ from raftkv.coordination.grants import Custodian
 from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest, Refused, ReplyError, TaskCancelled, TaskFailed, Undecodable, UnknownTask
 from raftkv.tasks.job import RUNNING, Job
+from raftkv.tasks.signature import untyped_arguments
+from raftkv.tasks.values import decode_untyped
 
 State = Literal["scheduled", "queued", "running", "done", "failed", "cancelled"]
 FINISHED: Final = (b"done", b"failed", b"cancelled")
@@ -61,9 +63,9 @@ def text(data: bytes) -> str:
     return data.decode("utf-8", "replace")
 
 
-def _untyped(payload: bytes | None) -> Any:
+def _untyped(payload: bytes | None, decode: Callable[[bytes], Any]) -> Any:
     try:
-        return None if payload is None else msgspec.msgpack.decode(payload)
+        return None if payload is None else decode(payload)
     except ValueError, RecursionError, msgspec.DecodeError:
         return payload
 
@@ -87,8 +89,8 @@ def info_of(reply: Mapping[bytes, Any]) -> TaskInfo:
         created=_time(reply[b"created_ms"]),
         changed=_time(reply[b"changed_ms"]),
         due=_time(reply[b"due_ms"]) if reply[b"due_ms"] else None,
-        arguments=_untyped(reply.get(b"arguments")),
-        result=_untyped(reply.get(b"result")),
+        arguments=_untyped(reply.get(b"arguments"), untyped_arguments),
+        result=_untyped(reply.get(b"result"), decode_untyped),
         error=None if reply.get(b"error") is None else text(reply[b"error"]),
         waiting_for=reply.get(b"waiting_for", 0),
     )

@@ -9,12 +9,13 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, cast
 
 from raftkv.client import Client
 from raftkv.client.options import DEFAULT_VIEW
 from raftkv.client.source import AsyncSource, Source, portable_of
+from raftkv.coordination.backend import ThreadBackend
 from raftkv.embedded.node import Node
 
 _WAKE_BYTES: Final = 4096
@@ -36,6 +37,11 @@ class OwnClient:
             portable = replace(portable_of(self.source), view=DEFAULT_VIEW)
             self._opened = cast("Client[bytes]", portable.open(max_connections=_CONNECTIONS))
         return self._opened
+
+    @cached_property
+    def backend(self) -> ThreadBackend:
+        """A backend that uses the client."""
+        return ThreadBackend(self.source if isinstance(self.source, Node) else self.client(), "Tasks")
 
     def close(self) -> None:
         """Close the client, unless it is a node's."""

@@ -1,6 +1,7 @@
 """Encodes and checks a task's arguments and result by the annotations of its function.
 
 The arguments are one MessagePack map from parameter names to values. Defaults are left out and applied by the worker.
+For a value of `tagged_values`, a ``!`` before the name takes the place of the prefix, so an older worker postpones the task.
 
 A worker must not drop a field of an argument that newer code has added. But a sender may also pass more than its own
 annotation has, such as an instance of a subclass. So a sender whose annotations read every field states that, by giving
@@ -18,7 +19,8 @@ import msgspec
 
 from raftkv.errors import InvalidArguments, InvalidSettings, RaftkvError
 from raftkv.tasks.job import Job
-from raftkv.tasks.values import ValueCodec
+from raftkv.tasks.tagged_values import PREFIX
+from raftkv.tasks.values import ValueCodec, decode_untyped
 
 MAX_PAYLOAD_BYTES: Final = 1 << 20
 """The cluster's limit on the arguments, and on the result."""
@@ -54,18 +56,21 @@ class Signature:
             given = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
             raise InvalidArguments(f"{self._name}(): {error}") from None
+        values = {
+            name: self._encode(value, self._codecs[name], f"the argument {name!r}") for name, value in given.items()
+        }
         fields = {
-            name: msgspec.Raw(self._encode(value, self._codecs[name], f"the argument {name!r}"))
-            for name, value in given.items()
+            "!" * data.startswith(PREFIX) + name: msgspec.Raw(data.removeprefix(PREFIX))
+            for name, data in values.items()
         }
         payload = self._bounded(_encoder.encode(fields), "the arguments")
-        if self._reads_every_field(fields):
+        if self._reads_every_field(values):
             entries = (_encoder.encode(part) for entry in fields.items() for part in entry)
             stated = b"".join((_EVERY_FIELD, len(fields).to_bytes(4), *entries))
             return stated if len(stated) <= MAX_PAYLOAD_BYTES else payload
         return payload
 
-    def _reads_every_field(self, fields: Mapping[str, msgspec.Raw]) -> bool:
+    def _reads_every_field(self, fields: Mapping[str, bytes]) -> bool:
         """Return whether there are arguments with fields, and decoding them drops none."""
         records = [(self._codecs[name], data) for name, data in fields.items() if self._codecs[name].has_records]
         return bool(records) and not any(codec.dropped_field(data, codec.decode(data)) for codec, data in records)
@@ -74,7 +79,7 @@ class Signature:
         """Return the positional and keyword arguments. Raises `InvalidArguments` if they do not fit the function."""
         call = self._signature.bind_partial()
         try:
-            for name, value in _fields.decode(payload).items():
+            for name, value in _values(payload).items():
                 if name not in self._codecs:
                     raise TypeError(f"there is no parameter {name!r}")
                 call.arguments[name] = decoded = self._codecs[name].decode(value)
@@ -87,17 +92,17 @@ class Signature:
             raise InvalidArguments(f"{self._name}(): the stored arguments do not fit: {error}") from None
         return call.args, call.kwargs
 
-    def encode_result(self, result: object) -> bytes:
+    def encode_result(self, result: object, *, may_tag: bool = True) -> bytes:
         """Encode a result. Raises `InvalidArguments` if it does not fit the return annotation."""
-        return self._bounded(self._encode(result, self._result, "the result"), "the result")
+        return self._bounded(self._encode(result, self._result, "the result", may_tag), "the result")
 
     def decode_result(self, payload: bytes) -> Any:
         """Decode a result. Raises `ValueError` if it does not fit the return annotation."""
         return self._result.decode(payload)
 
-    def _encode(self, value: object, codec: ValueCodec, what: str) -> bytes:
+    def _encode(self, value: object, codec: ValueCodec, what: str, may_tag: bool = True) -> bytes:
         try:
-            return codec.encode(value)
+            return codec.encode(value, may_tag=may_tag)
         except _ERRORS as error:
             raise InvalidArguments(f"{self._name}(): {what} is invalid: {error}{codec.unsupported_note()}") from None
 
@@ -117,6 +122,23 @@ def is_call(payload: bytes) -> bool:
     except _ERRORS:
         return False
     return True
+
+
+def has_tags(payload: bytes) -> bool:
+    """Return whether one of the arguments in `payload` is a value of `tagged_values`."""
+    return b"!" in payload and any(name.startswith("!") for name in _fields.decode(payload))
+
+
+def untyped_arguments(payload: bytes) -> Any:
+    """Decode arguments without their annotations. Raises `ValueError` if they are malformed."""
+    if not is_call(payload):
+        return decode_untyped(payload)
+    return {name: decode_untyped(data) for name, data in _values(payload).items()}
+
+
+def _values(payload: bytes) -> dict[str, bytes]:
+    fields = _fields.decode(payload).items()
+    return {name.removeprefix("!"): PREFIX * name.startswith("!") + bytes(data) for name, data in fields}
 
 
 def _is_job(parameter: inspect.Parameter, hints: Mapping[str, Any]) -> bool:

@@ -22,7 +22,8 @@ from raftkv.errors import InvalidArguments, InvalidSettings, RaftkvError
 from raftkv.tasks.cron import Schedule, call_id
 from raftkv.tasks.cron_times import CronTimes
 from raftkv.tasks.job import Job
-from raftkv.tasks.signature import Signature
+from raftkv.tasks.signature import Signature, has_tags
+from raftkv.tasks.tagged_values import require_version
 from raftkv.tasks.task import MAX_NAME_BYTES, SCHEDULE_TASK, check_name
 
 _OPTIONS: Final = ("PRIORITY", 100, "RETRIES", 1_000_000)
@@ -77,6 +78,8 @@ def schedule_id(queue: str, name: str) -> str:
 async def put(backend: Backend, task_id: str, expression: str, zone: str, call: Schedule) -> None:
     """Store a schedule, unless the cluster has an equal one."""
     task = call.task
+    if has_tags(call.payload):
+        await require_version(backend)
     schedule = Definition(
         expression, zone, task.given["queue"], task.name, call.payload, task.option_words(), call.name
     )

@@ -1,7 +1,8 @@
-"""An argument does not silently change its type where it has no annotation."""
+"""An argument or result does not silently change its type where it has no annotation."""
 
+import re
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, StrEnum
 from http import HTTPStatus
@@ -12,10 +13,14 @@ import msgspec
 import pytest
 
 import raftkv
-from raftkv.tasks.signature import Signature
+from raftkv.tasks.cron import Scheduler
+from raftkv.tasks.signature import Signature, has_tags
+from raftkv.testing import Cluster
+from tests.objects.everyday import BERLIN
 
 PRICE, ID = Decimal(7), UUID(int=7)
 Colour, Size = Enum("Colour", {"RED": "red", "NONE": None}), StrEnum("Size", ["small"])
+Shade = Enum("Shade", "DARK")
 
 
 @dataclass
@@ -47,42 +52,104 @@ def signature(kind):
     def task(value):
         return value
 
-    task.__annotations__["value"] = kind
+    task.__annotations__ = {"value": kind, "return": kind}
     return Signature("task", task)
 
 
-@pytest.mark.parametrize(
-    "value", [PRICE, ID, date(2026, 1, 1), datetime(2026, 1, 1), time(7), timedelta(7), Colour.RED, Colour.NONE]
-)
-def test_a_value_that_would_arrive_converted_is_refused(value):
-    with pytest.raises(raftkv.InvalidArguments, match=f"annotate it as {type(value).__name__}.*msgspec.to_builtins"):
-        signature(Any).encode_arguments([value], {})
-    signature(Any).encode_arguments([msgspec.to_builtins(value)], {})
+def passed(value, kind=Any, reader=None):
+    """Return what a program with the annotation `reader` gets for `value`, which must be the same for a result."""
+    sender, receiver = signature(kind), signature(reader or kind)
+    [argument], _ = receiver.decode_arguments(sender.encode_arguments([value], {}))
+    assert repr(receiver.decode_result(sender.encode_result(value))) == repr(argument)
+    return argument
+
+
+@pytest.mark.parametrize("value", [PRICE, ID, date(2026, 1, 1), datetime(2026, 1, 1), time(7), timedelta(7)], ids=repr)
+def test_a_scalar_keeps_its_type(value):
+    assert repr(passed(value)) == repr(value)
+
+
+@dataclass(frozen=True)
+class Key:
+    name: str
+
+
+def places(part):
+    """Return types and values with `part` at an untyped place, and the path to it."""
+    return [
+        (Any, {"lines": [1, part, b"\xff", None]}, "['lines'][1]"),
+        (Any, {part: 1}, ".keys()"),
+        (Any, {(1, part): 1}, ".keys()[1]"),
+        (object, part, ""),
+        (object | None, [part], "[0]"),
+        (dict, {part: 1}, ".keys()"),
+        (dict[Key, Any], {Key("a"): part}, "[Key(name='a')]"),
+        (set, {part}, "[0]"),
+        (Annotated[list, msgspec.Meta(title="list")] | None, [part], "[0]"),
+        (list[Decimal] | dict, {"a": part}, "['a']"),
+        (tuple[Decimal, Any], (PRICE, part), "[1]"),
+        (Order, Order("a", PRICE, [part]), ".notes[0]"),
+        (Line, Line(PRICE, part), "[1]"),
+        (Options, {"price": PRICE, "note": part}, "['note']"),
+        (Paid | Noted, Noted(part), "[1]"),
+    ]
+
+
+@pytest.mark.parametrize(("kind", "value", "path"), places(ID))
+def test_it_does_so_at_any_depth(kind, value, path):
+    assert repr(passed(value, kind)) == repr(value)
+
+
+@pytest.mark.parametrize(("kind", "value", "path"), places(Colour.RED))
+def test_a_member_of_an_enum_is_refused_by_the_sender_of_an_argument_and_the_reader_of_a_result(kind, value, path):
+    words = re.escape(f"value{path} has type Colour") + ".*annotate it as Colour"
+    with pytest.raises(raftkv.InvalidArguments, match=words):
+        signature(kind).encode_arguments([value], {})
+    result = signature(kind).encode_result(value)
+    with pytest.raises(ValueError, match=words):
+        signature(kind).decode_result(result)
+
+
+def test_other_parts_arrive_as_they_do_without_a_tagged_one():
+    noon = datetime(2026, 7, 1, 12, tzinfo=BERLIN)
+    others = [(1,), {2}, Key("a"), HTTPStatus.OK, noon, noon.astimezone(UTC), float("inf"), {7: b"x"}]
+    assert repr(passed([*others, PRICE])) == repr([*passed(others), PRICE])
+    assert passed(Order(ID, PRICE, ID), Order) == Order(str(ID), PRICE, ID)
+    assert passed((noon, PRICE), tuple[datetime, Any])[0].tzinfo == timezone(timedelta(hours=2))
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "path"),
+    ("value", "reader", "arrives"),
     [
-        (Any, {"lines": [1, PRICE]}, "['lines'][1]"),
-        (Any, {ID: 1}, ".keys()"),
-        (Any, {ID}, ""),
-        (Any, Order("a", PRICE), ".price"),
-        (object, PRICE, ""),
-        (dict, {ID: 1}, ".keys()"),
-        (set, {ID}, "[0]"),
-        (Annotated[list, msgspec.Meta(title="list")] | None, [PRICE], "[0]"),
-        (tuple[Decimal, Any], (PRICE, PRICE), "[1]"),
-        (Order, Order("a", PRICE, [ID]), ".notes[0]"),
-        (Order, {"customer": "a", "price": PRICE, "notes": ID}, "['notes']"),
-        (Line, Line(PRICE, PRICE), "[1]"),
-        (Options, {"price": PRICE, "note": PRICE}, "['note']"),
-        (Paid | Noted, Noted(PRICE), "[0]"),
+        (PRICE, Decimal, PRICE),
+        (PRICE, str, "7"),
+        ({ID: [PRICE]}, dict[UUID, set[Decimal]], {ID: {PRICE}}),
+        (Order("a", PRICE, ID), Order, Order("a", PRICE, ID)),
     ],
 )
-def test_the_refusal_names_the_part_at_any_depth(kind, value, path):
-    with pytest.raises(raftkv.InvalidArguments) as refusal:
-        signature(kind).encode_arguments([value], {})
-    assert f"value{path} has type" in str(refusal.value)
+def test_a_reader_that_declares_more_gets_what_it_declares(value, reader, arrives):
+    assert passed(value, reader=reader) == arrives
+
+
+def test_a_reader_that_declares_the_enum_gets_the_member_of_a_result():
+    assert signature(Shade).decode_result(signature(Any).encode_result(Shade.DARK)) is Shade.DARK
+
+
+def test_a_worker_notices_a_field_that_it_lacks_beside_a_tagged_value():
+    @dataclass
+    class Older:
+        customer: str
+        notes: Any
+
+    with pytest.raises(raftkv.InvalidArguments, match="has no field 'price'"):
+        passed(Order("a", PRICE, ID), Order, Older)
+
+
+def test_a_program_that_knows_no_tags_cannot_misread_them():
+    """Its worker postpones a call with an unknown parameter, and its client raises `Undecodable`."""
+    assert [*msgspec.msgpack.decode(signature(Any).encode_arguments([PRICE], {}))] == ["!value"]
+    with pytest.raises(msgspec.DecodeError):
+        msgspec.msgpack.decode(signature(Any).encode_result(PRICE))
 
 
 @pytest.mark.parametrize(
@@ -96,13 +163,45 @@ def test_the_refusal_names_the_part_at_any_depth(kind, value, path):
         (Paid | Noted, Paid(PRICE), Paid(PRICE)),
     ],
 )
-def test_a_value_that_arrives_equal_or_as_declared_is_accepted(kind, value, arrives):
-    assert signature(kind).decode_arguments(signature(kind).encode_arguments([value], {})) == ((arrives,), {})
+def test_a_value_that_arrives_equal_or_as_declared_needs_no_tags(kind, value, arrives):
+    assert passed(value, kind) == arrives
+    assert not has_tags(signature(kind).encode_arguments([value], {}))
 
 
-def test_variadic_arguments_are_checked_and_a_result_is_not():
+def test_variadic_arguments_keep_their_types():
     variadic = Signature("task", lambda *more, **named: None)
-    for args, kwargs in (([PRICE], {}), ([], {"price": PRICE})):
-        with pytest.raises(raftkv.InvalidArguments, match="would arrive as text"):
-            variadic.encode_arguments(args, kwargs)
-    assert variadic.decode_result(variadic.encode_result(PRICE)) == "7"
+    assert variadic.decode_arguments(variadic.encode_arguments([PRICE], {"id": ID})) == ((PRICE,), {"id": ID})
+
+
+def application(cluster):
+    tasks = raftkv.Tasks(cluster.client)
+    return tasks, tasks.task(name="triple")(lambda price: 3 * price), tasks.task(name="price")(lambda: PRICE)
+
+
+def test_tagged_values_pass_through_a_cluster():
+    with Cluster(1) as cluster:
+        tasks, triple, _ = application(cluster)
+        handle = triple.enqueue(PRICE)
+        cluster.run_tasks(tasks)
+        assert handle.result() == raftkv.Tasks(cluster.client).get(handle.id).result() == Decimal(21)
+        assert (handle.info().arguments, handle.info().result) == ({"price": PRICE}, Decimal(21))
+        for price in (PRICE, "7"):
+            tasks.cron("0 0 * * *", triple, args=[price])
+        assert len({schedule.name for schedule in tasks.schedules}) == 2
+
+
+def test_a_cluster_that_is_held_at_version_9_stores_no_tags():
+    with Cluster(1, max_machine_version=9) as cluster:
+        tasks, triple, price = application(cluster)
+        with pytest.raises(raftkv.InvalidArguments, match="needs machine version 10"):
+            triple.enqueue(PRICE)
+        with pytest.raises(raftkv.InvalidArguments, match="needs machine version 10"):
+            tasks.schedule("nightly", "0 0 * * *", triple, args=[PRICE])
+        tasks.cron("* * * * *", triple, args=[PRICE])
+        now_s = cluster.client.now().timestamp()
+        Scheduler(tasks.schedules, (), cluster.client.run, now_s - 60).step(now_s + 1)
+        assert not any(count for row in tasks.counts().values() for count in row.values())
+        tasks.schedules.clear()
+        handle = price.enqueue()
+        cluster.run_tasks(tasks)
+        assert handle.result() == "7"

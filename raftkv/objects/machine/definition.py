@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import MISSING
 from datetime import UTC
 from functools import cached_property
@@ -32,6 +33,7 @@ from typing import (
 
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.msgpack import Decoder, Ext
 
 from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
@@ -39,7 +41,7 @@ from raftkv.objects.machine.shapes import dropped_part, shape_of, typed_dict_pat
 from raftkv.objects.machine.state_diff import comparable
 from raftkv.objects.values.nesting import MAX_DEPTH, check_depth
 from raftkv.objects.values.refusals import Unstorable, unsupported_note
-from raftkv.objects.values.untyped_parts import UntypedParts
+from raftkv.objects.values.untyped_parts import UntypedParts, encode_leaves
 from raftkv.objects.values.value_parts import plain_scalar, real_date, with_defaults
 
 _MARK: Final = "_raftkv_mark"
@@ -185,6 +187,7 @@ class Method:
         self._arguments: msgspec.msgpack.Decoder[tuple[Any, ...]] = _decoder(self.arguments_type, self.name)
         self.result_type: Any = hints["return"]
         self._result: msgspec.msgpack.Decoder[Any] = _decoder(self.result_type, self.name)
+        self._untyped_result = UntypedParts(self.result_type)
         self.shape = shape_of({name: hints[name] for name in self.parameters})
         self._has_records = any("record" in names for names in self.shape.values())
         self._untyped = {name: UntypedParts(hints[name]) for name in self.parameters}
@@ -210,7 +213,8 @@ class Method:
             try:
                 if len(stored) > MAX_DEPTH:
                     check_depth(bound.arguments[name])
-                untyped.check(bound.arguments[name])
+                for leaf in untyped.split(bound.arguments[name])[1]:
+                    raise leaf.refusal()
             except Unstorable as error:
                 raise InvalidRequest(
                     f"invalid arguments for {self.name}: {name}{error.path} {error.problem}; {error.advice}"
@@ -251,8 +255,8 @@ class Method:
                 "same code everywhere"
             ) from error
 
-    def run(self, machine: MachineBase, arguments: dict[str, Any]) -> Any:
-        """Call the method on `machine` and return a deep copy of the result, which shares nothing with the state.
+    def run(self, machine: MachineBase, arguments: dict[str, Any]) -> tuple[Any, Any]:
+        """Call the method on `machine`. Return its result, and the plain copy whose digest the journal records.
 
         Raises:
             TypeError: The result does not match the return annotation.
@@ -264,12 +268,26 @@ class Method:
         finally:
             _thread.running = outer
         try:
-            return self._result.decode(msgspec.msgpack.encode(result))
+            return result, self._result.decode(msgspec.msgpack.encode(result))
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise TypeError(
                 f"{self.name} returned {result!r:.100}, which does not match its return annotation: {error}"
                 + unsupported_note(self._result.type)
             ) from error
+
+    def copy_for_caller(self, result: object, plain: object) -> Any:
+        """Return the `plain` copy of `result`, or one that also has the scalars and members of its untyped places."""
+        with suppress(Exception):  # a constructor may raise anything, and a command's recorded outcome must not change
+            split, converted = self._untyped_result.split(result)
+            if converted:
+                kept = {b"%d" % id(leaf): leaf.part for leaf in converted}
+                data = encode_leaves(split, lambda leaf: Ext(0, b"%d" % id(leaf)) if leaf.form else leaf.part)
+                return Decoder(
+                    self.result_type,
+                    dec_hook=real_date,
+                    ext_hook=lambda code, key: kept.get(bytes(key), Ext(code, bytes(key))),
+                ).decode(data)
+        return plain
 
 
 class Definition:

@@ -13,7 +13,7 @@
     origins.py           remembers where the objects that were read came from
     record_fields.py     the fields of a dataclass, Struct or attrs instance
     value_parts.py       relates the parts of a value to the parts of its JSON
-    untyped_parts.py     refuses arguments that would arrive converted for lack of an annotation
+    untyped_parts.py     finds the parts of a value that would arrive converted for lack of an annotation
     round_trip.py        checks that a value survives JSON encoding
     identical.py         recognises a value that needs no such check
 """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import json
 import sys
 from collections.abc import Iterable, Iterator
@@ -13,6 +14,8 @@ from raftkv.dates import date, date_class, plain_date
 from raftkv.objects.values.pydantic_values import fields_of, is_model, is_root_model
 from raftkv.objects.values.record_fields import field_names
 
+DICTS: Final[tuple[type[dict[Any, Any]], ...]] = (dict, getattr(builtins, "frozendict", dict))
+"""Python 3.15's `frozendict` is no subclass of `dict`."""
 SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 UNKNOWN: Final = object()
 """Stands for the Python object of a part of the JSON that cannot be related to one."""

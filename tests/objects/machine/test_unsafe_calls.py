@@ -3,7 +3,9 @@
 import itertools
 from dataclasses import field
 from decimal import Decimal
+from enum import Enum
 from typing import Any
+from uuid import UUID
 
 import msgspec
 import pytest
@@ -11,6 +13,7 @@ from msgspec.structs import replace
 
 import raftkv
 import raftkv.testing
+from raftkv.objects.machine.digests import result_digest
 from raftkv.objects.machine.state import MachineState
 
 
@@ -51,6 +54,29 @@ def test_an_untyped_argument_does_not_become_text(item):
     with pytest.raises(raftkv.InvalidRequest, match="has type Decimal"):
         holding().query("has", (item,), {}, False)
     assert holding(msgspec.to_builtins(item)).query("has", (msgspec.to_builtins(item),), {}, False)
+
+
+Colour = Enum("Colour", "RED")
+RESULT = {UUID(int=1): [Decimal(7), Colour.RED, (1,)], "z": None}
+
+
+class Shop(raftkv.Machine):
+    @raftkv.command
+    def sell(self) -> tuple[str, dict]:
+        return self.show()
+
+    @raftkv.query
+    def show(self) -> tuple[str, dict]:
+        return UUID(int=1), RESULT
+
+
+def test_an_untyped_result_keeps_its_scalars_and_is_recorded_as_older_programs_record_it():
+    state, expected = MachineState(Shop), (str(UUID(int=1)), {UUID(int=1): [Decimal(7), Colour.RED, [1]], "z": None})
+    state.apply(state.activation_record({"sell": 1}), 1)
+    outcome = state.apply(msgspec.msgpack.encode(replace(state.call("sell", (), {}), id=b"id")), 2)
+    assert outcome.value == state.query("show", (), {}, False) == expected
+    plain = msgspec.msgpack.decode(msgspec.msgpack.encode(expected))
+    assert state.outcomes.receipt(b"id")[b"id"].result == result_digest(plain)
 
 
 @pytest.mark.parametrize("fails", [False, True])
