@@ -73,7 +73,7 @@ class Values:
                 return st.one_of([self.of(one) for one in kind.types])
             case types.TupleType():
                 return st.tuples(*[self.of(one) for one in kind.item_types])
-            case types.DictType():
+            case types.DictType() | types.FrozenDictType():
                 keys, values = self.of(kind.key_type), self.of(kind.value_type)
                 return st.dictionaries(keys, values, min_size=kind.min_length or 0, max_size=kind.max_length)
             case types.CollectionType():

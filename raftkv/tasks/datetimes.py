@@ -18,7 +18,7 @@ import msgspec
 from msgspec.msgpack import Decoder, Ext
 
 from raftkv.dates import datetime
-from raftkv.objects.values.value_parts import plain_scalar
+from raftkv.objects.values.value_parts import DICTS, plain_scalar
 
 _TIMESTAMP_HEADERS: Final = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")
 _TIMESTAMP_96: Final = re.compile(rb"\xc7\x0c\xff(.{12})", re.DOTALL)
@@ -70,7 +70,7 @@ def decode(data: bytes | msgspec.Raw, decoder: Decoder[Any]) -> Any:
 
 
 def _has_offset(value: object) -> bool:
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         return _has_offset([*value.items()])
     if isinstance(value, list | tuple):
         return any(map(_has_offset, value))
@@ -78,7 +78,7 @@ def _has_offset(value: object) -> bool:
 
 
 def _with_timestamps(value: object) -> object:
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         return {key: _with_timestamps(part) for key, part in value.items()}
     if isinstance(value, list | tuple):
         return [_with_timestamps(part) for part in value]

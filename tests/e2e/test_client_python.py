@@ -54,6 +54,10 @@ def test_clients_objects_locks_files_and_workers_work(python, make_cluster, monk
     assert worker.returncode == 0
 
 
+def test_a_frozendict_is_treated_as_a_dict(python):
+    python(PROGRAMS / "frozendicts.py")
+
+
 def test_the_client_commands_work(python, make_cluster, monkeypatch, tmp_path):
     monkeypatch.setenv("RAFTKV_SERVER", make_cluster(1).address("n1"))
 

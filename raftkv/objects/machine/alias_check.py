@@ -26,10 +26,12 @@ from msgspec import inspect
 from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import Definition, MachineBase, definition_of
 from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.value_parts import DICTS
 
-_BUILT_IN: Final = {
+_BUILT_IN: Final[dict[type, type]] = {
     inspect.ListType: list,
     inspect.SetType: set,
+    inspect.FrozenDictType: DICTS[-1],
     inspect.TupleType: tuple,
     inspect.VarTupleType: tuple,
     inspect.AnyType: list,
@@ -150,4 +152,4 @@ def _is_mutable(kind: type) -> bool:
 
 def _is_container(kind: type) -> bool:
     """Return whether instances of `kind` contain other objects."""
-    return _is_mutable(kind) or issubclass(kind, (tuple, msgspec.Struct)) or dataclasses.is_dataclass(kind)
+    return _is_mutable(kind) or issubclass(kind, (tuple, msgspec.Struct, *DICTS)) or dataclasses.is_dataclass(kind)

@@ -40,7 +40,7 @@ from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
 from raftkv.objects.machine.shapes import dropped_part, shape_of, typed_dict_paths
 from raftkv.objects.machine.state_diff import comparable
 from raftkv.objects.values.nesting import MAX_DEPTH, check_depth
-from raftkv.objects.values.refusals import Unstorable, unsupported_note
+from raftkv.objects.values.refusals import Unstorable, undefined_name, unsupported_note
 from raftkv.objects.values.untyped_parts import UntypedParts, encode_leaves
 from raftkv.objects.values.value_parts import plain_scalar, real_date, with_defaults
 
@@ -169,9 +169,9 @@ class Method:
         self.name = function.__qualname__.rpartition("<locals>.")[2]
         self.mark = mark
         self.function = function
+        hints = _hints(function, self.name)
         self.signature = signature(function)
         self.parameters = list(self.signature.parameters)[1:]
-        hints = _hints(function, self.name)
         if unclear := [name for name in [*self.parameters, "return"] if name not in hints]:
             raise InvalidSettings(f"{self.name} has no annotation for {', '.join(unclear)}")
         named = {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY}
@@ -298,6 +298,7 @@ class Definition:
     """
 
     def __init__(self, kind: type[MachineBase]) -> None:
+        hints = _hints(kind, kind.__name__)
         self.commands: dict[str, dict[int, Method]] = {}
         """Methods by command name and version."""
         self.queries: dict[str, Method] = {}
@@ -316,7 +317,6 @@ class Definition:
                 raise InvalidSettings(
                     f"the newest version of the command {name} of {kind.__name__} must be the method {name}"
                 )
-        hints = _hints(kind, kind.__name__)
         self.fields: list[str] = []
         for name, declared in getattr(kind, "__dataclass_fields__", {}).items():
             if name in hints and not _is_constant(hints[name]):
@@ -363,7 +363,9 @@ _definitions: Final[dict[type, Definition]] = {}
 def _hints(named: Any, name: str) -> dict[str, Any]:
     try:
         return get_type_hints(named, include_extras=True)
-    except (NameError, TypeError) as error:
+    except NameError as error:
+        raise undefined_name(name, error) from error
+    except TypeError as error:
         raise InvalidSettings(f"the annotations of {name} cannot be read: {error}") from error
 
 
@@ -381,7 +383,7 @@ def _widen_floats(hint: Any) -> Any:
     exact = _with_int(hint)
     try:
         msgspec.msgpack.Decoder(exact)
-    except TypeError:  # another member of the union is already encoded as an int
+    except TypeError, NameError:  # another member of the union is encoded as an int; or `_decoder` will refuse it
         return hint
     return exact
 
@@ -404,5 +406,7 @@ def _with_int(hint: Any) -> Any:
 def _decoder(kind: Any, name: str) -> msgspec.msgpack.Decoder[Any]:
     try:
         return msgspec.msgpack.Decoder(kind, dec_hook=real_date)
+    except NameError as error:
+        raise undefined_name(name, error) from error
     except TypeError as error:
         raise InvalidSettings(f"{name} has a type that cannot be stored: {error}") from error

@@ -24,6 +24,7 @@ from typing import Any, Final
 
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.value_parts import DICTS
 
 _DEPTH: Final = 6
 _ABSENT: Final = object()
@@ -97,7 +98,7 @@ class HiddenState:
         """Return a copy of what can change within `value`. Other libraries' objects count by identity."""
         if depth == 0 or isinstance(value, type | str | bytes | int | float):
             return value
-        if isinstance(value, dict):
+        if isinstance(value, DICTS):
             return {key: self._contents(part, depth - 1) for key, part in value.items()}
         if isinstance(value, list | tuple | deque):
             parts = [self._contents(part, depth - 1) for part in value]
@@ -141,7 +142,7 @@ def lost_attribute(live: Any, restored: Any) -> str | None:
             if not hasattr(restored, name) or (plain and value != getattr(restored, name)):
                 return f"{type(live).__name__}.{name}"
         pairs: Any = ((getattr(live, name, None), getattr(restored, name, None)) for name in names)
-    elif isinstance(live, dict) and isinstance(restored, dict):
+    elif isinstance(live, DICTS) and isinstance(restored, DICTS):
         pairs = zip(live.values(), restored.values(), strict=False)
     elif isinstance(live, list | tuple) and isinstance(restored, list | tuple):
         pairs = zip(live, restored, strict=False)

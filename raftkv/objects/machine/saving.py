@@ -64,7 +64,7 @@ def _with_types(machine: MachineBase) -> Serialised:
                 root.parts[step] = correction
         except KeyError as error:
             raise ValueError(f"the field {name} would be restored with other contents") from error
-        except (ValueError, TypeError) as error:
+        except (ValueError, TypeError, NameError) as error:
             raise ValueError(f"{error} (in the field {name})") from error
     return _verified(machine, state, Corrector(kind, finder.types(root)), has_attributes)
 

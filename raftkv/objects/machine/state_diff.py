@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import msgspec
 
 from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.value_parts import DICTS
 
 
 def comparable(value: object) -> bytes:
@@ -43,13 +44,13 @@ def _canonical(value: object) -> object:
             type(value).__name__,
             [[name, _canonical(getattr(value, name))] for name in names if hasattr(value, name)],
         ]
-    if isinstance(value, list | tuple | dict):
+    if isinstance(value, (list, tuple, *DICTS)):
         return [type(value).__name__, [_canonical(part) for part in _parts(value)]]
     return value
 
 
 def _parts(value: object) -> Iterator[object]:
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         for item in value.items():
             yield from item
     elif isinstance(value, list | tuple | set | frozenset):

@@ -18,7 +18,7 @@ from raftkv.dates import datetime
 from raftkv.objects.machine.digests import ordered
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.time_zones import has_rules
-from raftkv.objects.values.value_parts import SCALARS
+from raftkv.objects.values.value_parts import DICTS, SCALARS
 
 _Path = tuple[str, ...]
 """Each step is ``.name`` for a field, ``[]`` for the elements or values of a collection, or ``[key]`` for its keys."""
@@ -61,11 +61,13 @@ def _is_typed(root: inspect.Type, path: _Path) -> bool:
 def types_at(kind: inspect.Type, step: str) -> Iterable[inspect.Type]:
     """Return the types that `kind` declares one `step` further in."""
     match kind, step:
-        case inspect.DictType(key_type=part), "[key]":
+        case inspect.DictType(key_type=part) | inspect.FrozenDictType(key_type=part), "[key]":
             return [part]
         case inspect.TypedDictType(), "[key]":
             return [inspect.StrType()]
-        case inspect.DictType(value_type=part) | inspect.CollectionType(item_type=part), "[]":
+        case inspect.DictType(value_type=part) | inspect.FrozenDictType(value_type=part), "[]":
+            return [part]
+        case inspect.CollectionType(item_type=part), "[]":
             return [part]
         case inspect.TupleType(item_types=parts), "[]":
             return parts
@@ -113,7 +115,7 @@ def _parts(values: list[Any], copies: list[Any]) -> Iterator[tuple[str, list[Any
     if (names := field_names(first)) is not None:
         for name in names:
             yield f".{name}", _attributes(values, name), _attributes(copies, name)
-    elif isinstance(first, dict):
+    elif isinstance(first, DICTS):
         if _joined(values) != _joined(copies):  # a constructor may have reordered them
             values, copies = list(map(_by_key, values)), list(map(_by_key, copies))
         yield "[]", _joined(map(_values_of, values)), _joined(map(_values_of, copies))

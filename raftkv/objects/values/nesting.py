@@ -11,12 +11,12 @@ from itertools import chain
 from typing import Final
 
 from raftkv.objects.values.refusals import Unstorable
-from raftkv.objects.values.value_parts import SCALARS, contents
+from raftkv.objects.values.value_parts import DICTS, SCALARS, contents
 
 MAX_DEPTH: Final = 100
 """The most containers and records within one another."""
 
-_CONTAINERS: Final = (dict, list, tuple, set, frozenset)
+_CONTAINERS: Final[tuple[type, ...]] = (*DICTS, list, tuple, set, frozenset)
 _SQUARE: Final = bytes.maketrans(b"{}", b"[]")
 _OTHER_BYTES: Final = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 
@@ -51,4 +51,4 @@ def too_deep() -> Unstorable:
 
 
 def _parts(value: object) -> Iterable[object]:
-    return chain(value, value.values()) if isinstance(value, dict) else contents(value)
+    return chain(value, value.values()) if isinstance(value, DICTS) else contents(value)

@@ -12,7 +12,7 @@ from typing import Any, get_origin
 import msgspec
 
 from raftkv.dates import date_class
-from raftkv.errors import InvalidRequest
+from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.objects.values.mappings import all_types_in
 from raftkv.objects.values.pydantic_values import fields_of, is_model
 from raftkv.objects.values.record_fields import field_names
@@ -53,6 +53,14 @@ def unsupported(part: object, path: str = "", *, typed: bool = False) -> Unstora
     else:
         advice = "convert it to strings, numbers, lists or dicts"
     return Unstorable(f"has type {name}, which cannot be stored", advice, path)
+
+
+def undefined_name(owner: str, error: NameError) -> InvalidSettings:
+    """Return the refusal of `owner`, whose annotations, or those of a class within them, have raised `error`."""
+    return InvalidSettings(
+        f"the annotations of {owner}, or of a class within them, cannot be read: {error}; raftkv needs them at run "
+        "time, so import that name outside `if TYPE_CHECKING`"
+    )
 
 
 def unsupported_note(kind: object, supported: Collection[type] = ()) -> str:

@@ -20,7 +20,7 @@ import msgspec
 from raftkv.dates import date, datetime
 from raftkv.objects.values.refusals import Unstorable, unsupported
 from raftkv.objects.values.time_zones import zone_name
-from raftkv.objects.values.value_parts import plain_scalar
+from raftkv.objects.values.value_parts import DICTS, plain_scalar
 
 PREFIX: Final = b"!"
 """No JSON text begins with this."""
@@ -56,7 +56,7 @@ def _tagged(value: Any) -> Any:
         return value
     if isinstance(value, float):
         return float(value) if math.isfinite(value) else {"$float": repr(float(value))}
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         return _tagged_dict(value)
     if isinstance(value, list):
         return _tagged_parts(enumerate(value))

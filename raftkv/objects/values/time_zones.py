@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from raftkv.dates import datetime
 from raftkv.events import event_logger
-from raftkv.objects.values.value_parts import SCALARS, contents, walk
+from raftkv.objects.values.value_parts import DICTS, SCALARS, contents, walk
 
 _events: Final = event_logger()
 _warned: Final[set[object]] = set()
@@ -46,5 +46,5 @@ def warn_once(name: object, value: object, is_lost: Callable[[datetime | time], 
 def _has_any(value: object, is_lost: Callable[[datetime | time], bool]) -> bool:
     if isinstance(value, datetime | time):
         return is_lost(value)
-    parts = [*value, *value.values()] if isinstance(value, dict) else contents(value)
+    parts = [*value, *value.values()] if isinstance(value, DICTS) else contents(value)
     return any(_has_any(part, is_lost) for part in parts if type(part) not in SCALARS)

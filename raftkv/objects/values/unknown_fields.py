@@ -24,7 +24,7 @@ import msgspec
 
 from raftkv.errors import InvalidRequest
 from raftkv.objects.values.origins import Origins
-from raftkv.objects.values.value_parts import UNKNOWN, children, has_positions, is_container, parse, text
+from raftkv.objects.values.value_parts import DICTS, UNKNOWN, children, has_positions, is_container, parse, text
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset)
 
@@ -318,7 +318,7 @@ def _children(value: Any, node: Any, old: Part | None) -> Iterator[tuple[Any, ob
 
 def _related(new: type, old: type) -> bool:
     """Return whether a record of class `new` can be a changed one of class `old`. Another member of a union cannot."""
-    plain = (dict, object, *_COLLECTIONS)
+    plain = (*DICTS, object, *_COLLECTIONS)
     return issubclass(new, old) or new in plain or old in plain
 
 

@@ -64,9 +64,9 @@ def _with_leaves(value: object, kind: Any, path: str, converted: list[Leaf]) -> 
     if type(value) in SCALARS:
         return value
     is_record = field_names(value) is not None and not isinstance(value, Enum)
-    stored = as_stored(value) if is_record else value
+    stored: Any = as_stored(value) if is_record else value
     kind = _alternative(kind, stored)
-    if isinstance(value, Enum) or not isinstance(stored, (*DICTS, list, tuple, set, frozenset)):
+    if isinstance(value, Enum) or not isinstance(stored, (DICTS, list, tuple, set, frozenset)):
         # Under freezegun, msgspec takes dates for custom types.
         is_untyped = isinstance(kind, _UNTYPED) and not date_class(getattr(kind, "cls", None))
         leaf = Leaf(value, path, _converted_form(value) if is_untyped else None)

@@ -77,7 +77,7 @@ def walk(value: object) -> Iterator[tuple[str, object]]:
 
 
 def _steps(value: object) -> list[tuple[str, object]]:
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         keys = [(".keys()", key) for key in value if type(key) is not str]
         return keys + [(f"[{key!r}]", part) for key, part in value.items()]
     if isinstance(value, list | tuple):
@@ -124,7 +124,7 @@ def children(value: Any, node: Any) -> Iterator[tuple[Any, object]]:
     if isinstance(node, list):
         items = found if isinstance(found, list | tuple) and len(found) >= len(node) else [UNKNOWN] * len(node)
         yield from zip(range(len(node)), items, strict=False)
-    elif not isinstance(found, dict):
+    elif not isinstance(found, DICTS):
         yield from ((key, UNKNOWN) for key in node)
     elif len(found) == len(node) and not all(type(key) is str for key in found):
         yield from zip(node, found.values(), strict=True)
@@ -136,7 +136,7 @@ def contents(value: object) -> Iterable[object]:
     """Return the elements or field values of `value`."""
     if isinstance(value, list | tuple | set | frozenset):
         return value
-    if isinstance(value, dict) or is_model(value):
+    if isinstance(value, DICTS) or is_model(value):
         return fields_of(value).values()
     return [getattr(value, name, None) for name in field_names(value) or ()]
 
@@ -160,7 +160,7 @@ def with_defaults(value: object) -> object:
         return value
     if field_names(value) is not None:
         value = as_stored(value)
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         return {key: with_defaults(part) for key, part in value.items()}
     if isinstance(value, list | tuple | set | frozenset):
         return [with_defaults(part) for part in value]

@@ -29,12 +29,18 @@ from raftkv.objects.machine.shapes import dropped_part
 from raftkv.objects.machine.type_check import changed_type, zone_of
 from raftkv.objects.machine.typed_snapshots.known_classes import KnownClasses, describe
 from raftkv.objects.machine.typed_snapshots.record_drafts import construct, decode_draft, has_moved_fields
-from raftkv.objects.machine.typed_snapshots.state_parts import Place, fields_by_step, keys_by_step, parts_by_step
+from raftkv.objects.machine.typed_snapshots.state_parts import (
+    Place,
+    fields_by_step,
+    keys_by_step,
+    parts_by_step,
+    stored_items,
+)
 from raftkv.objects.values import tagged_json
-from raftkv.objects.values.value_parts import SCALARS, with_defaults
+from raftkv.objects.values.value_parts import DICTS, SCALARS, with_defaults
 
 _SEQUENCES: Final = (list, tuple, set, frozenset)
-_MAPPINGS: Final = (dict, Counter, OrderedDict, defaultdict)
+_MAPPINGS: Final[tuple[type, ...]] = (*DICTS, Counter, OrderedDict, defaultdict)
 _LEAVES: Final = (str, int, float, bool, bytes, bytearray, Decimal, UUID, date, datetime, time, timedelta)
 BUILT_IN: Final[dict[type, str]] = {kind: f"${kind.__name__.lower()}" for kind in (*_SEQUENCES, *_MAPPINGS, *_LEAVES)}
 """The tag of each built-in type, as in `tagged_json`."""
@@ -111,7 +117,7 @@ class Finder:
         for step, part in parts_by_step(value).items():
             if inner := self.find(part, copies[step], place.of_part(step)):
                 correction.parts[step] = inner
-        if isinstance(value, dict) and set(map(type, [*value, *loaded])) not in ({str}, {int}):
+        if isinstance(value, DICTS) and set(map(type, [*value, *loaded])) not in ({str}, {int}):
             copies = keys_by_step(loaded)
             for step, key in keys_by_step(value).items():
                 if inner := self.find(key, copies[step], place.of_keys()):
@@ -145,7 +151,7 @@ class Finder:
 
 def _own_order(items: dict[Any, Any]) -> list[Step]:
     """Return the order of an OrderedDict, if it is not the stored one."""
-    if list(items) == list(dict.keys(items)):
+    if list(items) == [key for key, _ in stored_items(items)]:
         return []
     steps = {key: step for step, key in keys_by_step(items).items()}
     return [steps[key] for key in items]
@@ -248,11 +254,13 @@ class Corrector:
         steps = [step for step in correction.parts if step in parts]
         for step in steps:
             parts[step] = self._apply(correction.parts[step], parts[step], place.of_part(step))
-        if isinstance(loaded, dict):
-            keys: Any = list(dict.keys(loaded))
+        if isinstance(loaded, DICTS):
+            keys: Any = [key for key, _ in stored_items(loaded)]
             if correction.keys:
                 pairs = zip(parts, keys, strict=True)
                 keys = [self._apply(correction.keys.get(step), key, place.of_keys()) for step, key in pairs]
+            if not isinstance(loaded, dict):
+                return type(loaded)(zip(keys, parts.values(), strict=True))
             loaded.clear()  # in place, because a constructor may have chosen its type
             for key, part in zip(keys, parts.values(), strict=True):
                 loaded[key] = part

@@ -23,7 +23,7 @@ from raftkv.objects.machine.records import Correction, Types
 from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder, HookRefused
 from raftkv.objects.machine.typed_snapshots.state_parts import Place, keys_by_step, parts_by_step, step_of
 from raftkv.objects.values.record_fields import field_names
-from raftkv.objects.values.value_parts import as_stored, walk
+from raftkv.objects.values.value_parts import DICTS, as_stored, walk
 
 _CARRIERS: Final[dict[type, type]] = {
     kind: type(kind.__name__, (kind,), {}) for kind in (list, tuple, dict, str, int, float, bytes)
@@ -100,7 +100,7 @@ def _carried(value: Any, correction: Correction) -> Any:
 def _detached(value: Any, finder: Finder) -> tuple[Any, Correction | None]:
     """Return `value` without carriers, and its correction."""
     is_carrier, is_record = type(value) in _PLAIN, field_names(value) is not None
-    if not is_record and not isinstance(value, dict | list | tuple | set | frozenset):
+    if not is_record and not isinstance(value, (*DICTS, list, tuple, set, frozenset)):
         if is_carrier:
             return _PLAIN[type(value)](value), value.correction
         try:
@@ -117,7 +117,7 @@ def _detached(value: Any, finder: Finder) -> tuple[Any, Correction | None]:
 
 def _detached_contents(contents: Any, correction: Correction, finder: Finder) -> Any:
     """Return a collection without carriers, and add the corrections of its parts to `correction`."""
-    if not isinstance(contents, dict):
+    if not isinstance(contents, DICTS):
         parts = [_detached(part, finder) for part in contents]
         correction.parts = {position: inner for position, (_, inner) in enumerate(parts) if inner}
         return tuple(part for part, _ in parts)

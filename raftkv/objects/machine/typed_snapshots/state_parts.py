@@ -6,6 +6,7 @@ part in a dict and in the record that has replaced it, or under a UUID and under
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import time, timedelta
 from decimal import Decimal
@@ -19,14 +20,20 @@ from raftkv.dates import date, datetime
 from raftkv.objects.machine.records import Step
 from raftkv.objects.machine.type_check import alternatives, types_at
 from raftkv.objects.values.record_fields import field_names
+from raftkv.objects.values.value_parts import DICTS
 
 STORED_AS_TEXT: Final = {kind.__name__.lower(): kind for kind in (Decimal, UUID, date, datetime, time, timedelta)}
 """By their names in a shape."""
 
 
+def stored_items(items: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
+    """Return the items of a dict or frozendict in their stored order, which ignores an OrderedDict's own."""
+    return dict.items(items) if isinstance(items, dict) else items.items()
+
+
 def keys_by_step(items: dict[Any, Any]) -> dict[Step, Any]:
-    """Return the keys of a dict in their stored order, which ignores an OrderedDict's own."""
-    return {step_of(key, position): key for position, key in enumerate(dict.keys(items))}
+    """Return the keys of a dict in their stored order."""
+    return {step_of(key, position): key for position, (key, _) in enumerate(stored_items(items))}
 
 
 def step_of(key: object, position: int) -> Step:
@@ -48,8 +55,8 @@ def fields_by_step(record: object) -> dict[Step, str]:
 
 def parts_by_step(value: object) -> dict[Step, Any]:
     """Return the values of a dict, the elements of another collection, or the field values of a record."""
-    if isinstance(value, dict):
-        return dict(zip(keys_by_step(value), dict.values(value), strict=True))
+    if isinstance(value, DICTS):
+        return {step_of(key, position): part for position, (key, part) in enumerate(stored_items(value))}
     if isinstance(value, list | tuple | set | frozenset):
         return dict(enumerate(value))
     return {step: getattr(value, name, UNSET) for step, name in fields_by_step(value).items()}
