@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import MISSING
 from datetime import UTC
 from functools import cached_property
@@ -277,17 +276,19 @@ class Method:
 
     def copy_for_caller(self, result: object, plain: object) -> Any:
         """Return the `plain` copy of `result`, or one that also has the scalars and members of its untyped places."""
-        with suppress(Exception):  # a constructor may raise anything, and a command's recorded outcome must not change
+        try:
             split, converted = self._untyped_result.split(result)
-            if converted:
-                kept = {b"%d" % id(leaf): leaf.part for leaf in converted}
-                data = encode_leaves(split, lambda leaf: Ext(0, b"%d" % id(leaf)) if leaf.form else leaf.part)
-                return Decoder(
-                    self.result_type,
-                    dec_hook=real_date,
-                    ext_hook=lambda code, key: kept.get(bytes(key), Ext(code, bytes(key))),
-                ).decode(data)
-        return plain
+            if not converted:
+                return plain
+            kept = {b"%d" % id(leaf): leaf.part for leaf in converted}
+            data = encode_leaves(split, lambda leaf: Ext(0, b"%d" % id(leaf)) if leaf.form else leaf.part)
+            return Decoder(
+                self.result_type,
+                dec_hook=real_date,
+                ext_hook=lambda code, key: kept.get(bytes(key), Ext(code, bytes(key))),
+            ).decode(data)
+        except Exception:  # a constructor may raise anything, and a command's recorded outcome must not change
+            return plain
 
 
 class Definition:

@@ -168,7 +168,7 @@ class _Recovery:
         [enum] = self._enums[path]
         member: Enum | None = enum.__members__.get(member_name(self._shape, path, value))
         if member is None:
-            with suppress(Exception):  # an enum's `_missing_` may raise anything
+            with suppress(ValueError, LookupError):  # the latter from an enum's `_missing_`
                 if enum(value).name not in enum_members(self._shape, path).values():
                     member = enum(value)
         return member
