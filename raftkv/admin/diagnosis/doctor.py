@@ -45,8 +45,8 @@ def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
     if isinstance(survey, str):
         advice = advice_on_connecting(
             survey,
-            "start the nodes, or correct --server and the credentials. During a recovery the nodes have no client port; "
-            "`raftkv recover --show` says whether one is under way",
+            "start the nodes, or correct --server and the credentials. A node has no client port while it is empty or "
+            "takes part in a recovery; its log, its /readyz and `raftkv recover --show` say what it waits for",
         )
         return {"quorum": [Finding("error", survey, advice)]}
     return {name: list(check(survey)) for name, check in CHECKS.items() if name not in unused_checks(survey)}
