@@ -1,7 +1,8 @@
 """`raftkv bootstrap`: found a cluster of servers, once.
 
 After a total loss, empty nodes cannot distinguish a retry from a first run. So this command keeps the evidence: a file
-beside the operator's settings, and the backups.
+beside the operator's settings, and the backups. It deletes the file before it releases a node, so that no
+interruption leaves both a cluster and the file.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from raftkv.admin.effects import changing
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.server.settings import Address
 from raftkv_cli.commands.init_files import UNFOUNDED_FILE
@@ -56,8 +58,9 @@ def bootstrap(
     serves. If a node has data, it changes nothing, and exits with 0 if that cluster serves. Never put it into a hook or
     a unit: nodes that have lost their volumes are empty too.
 
-    `raftkv init` writes the file unfounded beside operator.toml, and this command deletes it. It needs --again if that
-    file is missing beside its --config, or if --backup-to holds a backup.
+    `raftkv init` writes the file unfounded beside operator.toml, and this command deletes it before it founds the
+    cluster. It needs --again if that file is missing beside its --config, or if --backup-to holds a backup. It never
+    founds a cluster beside a standby that has data.
 
     \b
     Examples:
@@ -70,27 +73,30 @@ def bootstrap(
     ports = peer_ports(cluster, secret_file, tls_cert, tls_key, tls_ca)
     file, reporter = found_in(ctx).file, TerminalReporter()
     marker = None if file is None else file.with_name(UNFOUNDED_FILE)
+    is_marked = marker is None or marker.exists()  # a concurrent run may delete it
 
     def confirm() -> None:
+        if not (again or is_marked):
+            raise InvalidRequest(
+                f"all nodes are empty, but {marker} is missing, so they may have had a cluster, or an earlier run was "
+                f"interrupted. {_ADVICE}"
+            )
         if not again:
-            _check_marker(marker)
             _check_backups(backup_to, reporter)
+        _delete(marker)
 
     has_founded = asyncio.run(Bootstrap(ports, reporter).run(timeout, confirm))
-    if marker is not None and marker.exists():
-        marker.unlink()
+    _delete(marker)
     print_line(f"founded the cluster of {', '.join(ports.cluster)}" if has_founded else "the cluster exists and serves")
 
 
-def _check_marker(marker: Path | None) -> None:
-    from raftkv.server.startup.preflight import why_unwritable
-
-    if marker is None:
-        return
-    if not marker.exists():
-        raise InvalidRequest(f"all nodes are empty, but {marker} is missing, so they may have had a cluster. {_ADVICE}")
-    if problem := why_unwritable(marker.parent):
-        raise InvalidRequest(f"no cluster was founded, because {marker} could not be deleted afterwards: {problem}")
+def _delete(marker: Path | None) -> None:
+    if marker is not None and marker.exists():
+        with changing():
+            try:
+                marker.unlink(missing_ok=True)
+            except OSError as error:
+                raise InvalidRequest(f"nothing was changed, because {marker} cannot be deleted: {error}") from error
 
 
 def _check_backups(backup_to: str | None, reporter: TerminalReporter) -> None:

@@ -17,6 +17,7 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from raftkv.admin.effects import note_change
 from raftkv.backup.encryption import check_passphrase
 from raftkv.backup.location import check_location
 from raftkv.client.url import DEFAULT_PORT
@@ -210,7 +211,7 @@ def init(
             **authority.issue(ca, "operator", ["localhost"], days).files("operator"),
         }
         if len(nodes) > 1:
-            files[UNFOUNDED_FILE] = b"`raftkv bootstrap` deletes this file once it has founded the cluster.\n"
+            files[UNFOUNDED_FILE] = b"`raftkv bootstrap` deletes this file when it founds the cluster.\n"
         shared = {name: files[name] for name in SHARED_FILES.values()} | _passphrase_file(backup_key_file)
     else:
         ca, files = authority.load_authority(directory), {}
@@ -226,6 +227,7 @@ def init(
             "to add nodes to that cluster"
         )
     authority.write_new_files(directory, files)
+    note_change()
     _print_next_steps(directory, nodes, joins=join is not None)
     if backup_key_file is not None:
         click.echo("Keep a copy of the backups' passphrase outside the cluster: nothing can be restored without it.")

@@ -19,7 +19,7 @@ from raftkv_cli.commands.tls import quoted
 SHARED_FILES: Final = {"secret_file": "secret", "password_file": "password", "tls_ca": "ca.crt"}
 """The files at the top of the directory, of which every node gets a copy, by setting."""
 UNFOUNDED_FILE: Final = "unfounded"
-"""Exists at the top of the directory until `raftkv bootstrap` has founded the cluster."""
+"""Exists at the top of the directory until `raftkv bootstrap` founds the cluster."""
 
 
 def _copies(written: Written, setting: str) -> dict[Path, bytes]:

@@ -10,10 +10,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from raftkv.admin.effects import note_change
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.reporter import SILENT, Reporter
 from raftkv.codec.handshake import BOOTSTRAP, OBSERVER, Hello
 from raftkv.errors import InvalidRequest, Unavailable, Uncertain
+from raftkv.server.peer_link import dial_interval_s
 from raftkv.server.startup.join import INQUIRY_SECONDS, members_of
 from raftkv.storage.identity import cluster_id
 
@@ -38,14 +40,15 @@ class Bootstrap:
 
         Args:
             timeout_s: how long to wait for all nodes to answer, and then for the leader.
-            confirm: called once all nodes have answered empty. It raises to keep them from founding.
+            confirm: called just before the first release. It raises to keep them from founding.
 
         Raises:
-            InvalidRequest: a node refuses the credentials, or has another name or list. Nothing was changed.
+            InvalidRequest: a node refuses the credentials, has another name or list, or was dialed by a node with data.
+                Nothing was changed.
             Unavailable: a node does not answer, or has data but no leader. Nothing was changed.
             Uncertain: the nodes were released, and have not elected a leader in time.
         """
-        answers = await self._ask_until(OBSERVER, timeout_s, lambda found: _holders(found) or not _silent(found))
+        answers = await self._survey(timeout_s)
         if holders := _holders(answers):
             if not _has_leader(await self._ask_until(OBSERVER, min(timeout_s, _ELECTION_SECONDS), _has_leader)):
                 raise Unavailable(
@@ -55,12 +58,27 @@ class Bootstrap:
             return False
         if silent := _silent(answers):
             raise Unavailable(f"no cluster was founded: not all nodes have answered in {timeout_s:g} s ({silent})")
+        _check_callers(answers)
         self._check_lists(answers)
         confirm()
+        note_change()
         if not _has_leader(answers := await self._ask_until(BOOTSTRAP, timeout_s, _has_leader)):
             cause = _silent(answers) or "their logs say what they wait for"
             raise Uncertain(f"the nodes may found the cluster, but have no leader after {timeout_s:g} s ({cause})")
         return True
+
+    async def _survey(self, timeout_s: float) -> _Answers:
+        """If all nodes are empty, ask them again once any standby has had the time to dial them."""
+
+        def is_done(found: _Answers) -> object:
+            return _holders(found) or not _silent(found)
+
+        answers = await self._ask_until(OBSERVER, timeout_s, is_done)
+        if _holders(answers) or _silent(answers):
+            return answers
+        is_loopback = all(address.is_loopback for address in self._cluster.values())
+        await asyncio.sleep(dial_interval_s(is_loopback=is_loopback))
+        return await self._ask_until(OBSERVER, timeout_s, is_done)
 
     def _check_lists(self, answers: _Answers) -> None:
         members = members_of(self._cluster)
@@ -95,6 +113,17 @@ class Bootstrap:
             return str(error)
         except Unavailable as error:
             return str(error)
+
+
+def _check_callers(answers: _Answers) -> None:
+    callers = {one for answer in answers.values() if isinstance(answer, Hello) for one in answer.holders.items()}
+    if callers:
+        listed = ", ".join(f"{name} at {address}" for name, address in sorted(callers))
+        raise InvalidRequest(
+            f"no cluster was founded, because these nodes are members of a cluster whose data is on {listed}. Mount "
+            "any missing volumes; if there are none, `raftkv recover` begins from that copy. To give the data up, stop "
+            "every node that has it, and restart the empty nodes"
+        )
 
 
 def _holders(answers: _Answers) -> list[str]:

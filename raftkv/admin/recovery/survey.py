@@ -42,8 +42,8 @@ async def describe(ports: PeerPorts, names: Collection[NodeId]) -> Survey:
 async def find_nodes(listed: PeerPorts, group: str, *, lists_group: bool) -> tuple[PeerPorts, Survey]:
     """Return the nodes of `group`, or of the unsharded cluster, with their answers.
 
-    Besides the `listed` nodes, those are asked that the newest data names. `lists_group` says that the operator has
-    listed the group's own nodes.
+    Besides the `listed` nodes, those are asked that the newest data names, or if all are empty, those with data that have
+    dialed them. `lists_group` says that the operator has listed the group's own nodes.
     """
     survey = await describe(listed, listed.cluster)
     ports = listed
@@ -54,6 +54,9 @@ async def find_nodes(listed: PeerPorts, group: str, *, lists_group: bool) -> tup
     if group and not (lists_group and groups <= {group}):
         ports = listed.at(_members_of(group, survey, listed.cluster))
         survey = await describe(ports, ports.cluster)
+    if not survey.holders and (callers := await _callers_of(ports, survey.answers)):
+        ports = ports.at(ports.cluster | callers)
+        survey = await describe(ports, ports.cluster)
     if more := _named_by(survey, ports.cluster):
         ports = ports.at(ports.cluster | more)
         survey = await describe(ports, ports.cluster)
@@ -61,6 +64,15 @@ async def find_nodes(listed: PeerPorts, group: str, *, lists_group: bool) -> tup
         if group and one.holding is not None and (one.holding.group or group) != group:
             raise InvalidRequest(f"{one.name} belongs to the group {one.holding.group}; list {group} in --cluster")
     return ports, survey
+
+
+async def _callers_of(ports: PeerPorts, empty: Collection[NodeId]) -> dict[NodeId, Address]:
+    """Return the further nodes with data that have dialed the nodes `empty`, as a standby does."""
+    callers: dict[NodeId, str] = {}
+    for name in empty:
+        with suppress(Unavailable):
+            callers |= (await ports.hello(name)).holders
+    return {name: one for name, one in _parsed(callers).items() if name not in ports.cluster}
 
 
 def _members_of(group: str, survey: Survey, listed: Mapping[NodeId, Address]) -> dict[NodeId, Address]:

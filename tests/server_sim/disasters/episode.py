@@ -8,7 +8,7 @@
 | majority | a majority is wiped. The survivors lag by different amounts, and one of the wiped nodes may stay off |
 | behind | the same, and the backup is ahead of every survivor |
 | all | every node is wiped |
-| unlisted | every voter is wiped, and a standby that the command does not list has the newest data. It is never drawn |
+| unlisted | every voter is wiped, and a standby that the command does not list has the newest data, and cannot dial them. It is never drawn |
 | cut-off | a majority is cut off and serves, and is declared lost. It returns after the command |
 | moved | the nodes are replaced at new addresses; see `moved`, which takes the second word |
 
@@ -93,6 +93,7 @@ class Episode:
                 code == 1, rules.KEEPS_WRITES, f"the command exits with {code}, and has not asked the standby"
             )
             site.listed = site.hosts
+            self._heal()
             self._recover()
         else:
             self._recover()
@@ -142,6 +143,8 @@ class Episode:
             self._write(is_backed_up=False)
             site.pause(0.1)
             site.wipe(*site.voters)
+            site.kill(*site.standbys)  # so that it forgets their addresses
+            NETWORK.hidden |= {(one.machine, host.host_name) for one in site.standbys for host in site.voters}
         elif self._loss == "behind":
             site.kill(*survivors, *site.standbys)
             self._write()

@@ -1,7 +1,8 @@
 """The commands that begin a new epoch on running nodes."""
 
 from tests.server_sim.operations.operation import Operation
-from tests.server_sim.operations.trial import FINISHES
+from tests.server_sim.operations.stage import LOSES_NOTHING
+from tests.server_sim.operations.trial import FINISHES, NAMES_STEP
 
 COMPLETION_S = 20
 
@@ -35,6 +36,8 @@ class Recover(Operation, name="recover"):
 
 
 class RecoverFromStandby(Recover, name="recover-from-standby"):
+    """No setting lists the standby. The empty voters must name it, and refuse `raftkv bootstrap`."""
+
     standbys = 1
 
     def lost(self):
@@ -42,7 +45,12 @@ class RecoverFromStandby(Recover, name="recover-from-standby"):
 
     def prepare(self):
         super().prepare()
-        self.stage.listed = self.stage.hosts
+        stage, [standby] = self.stage, self.stage.standbys
+        is_refused = stage.run("bootstrap", "--again") == 1 and not any(host.node for host in stage.voters)
+        stage.require(is_refused, LOSES_NOTHING, "`bootstrap` goes ahead beside a standby with data")
+        for advice in stage.last_output()[-1], *(host.process.server.check_ready().reason for host in stage.voters):
+            names_step = standby.name in advice and "`raftkv recover`" in advice and "bootstrap" not in advice
+            stage.require(names_step, NAMES_STEP, f"the advice is: {advice}")
 
 
 class Restore(Recover, name="backup-restore"):
