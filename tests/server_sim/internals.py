@@ -44,6 +44,11 @@ class OpenNode:
         return shards.group if shards else ""
 
     @property
+    def is_suspended(self):
+        """Whether its group waits for `raftkv shard resume`."""
+        return self._node.replica.machine.shards.suspended
+
+    @property
     def is_running(self):
         """Whether it has finished starting, and has not begun to stop."""
         return self._server._readiness is not None and not self._server._stop.is_set()

@@ -1,5 +1,7 @@
 """`Operation`: what a trial needs to know about a command."""
 
+from tests.server_sim import log
+
 OPERATIONS = {}
 """The subclasses of `Operation`, by name."""
 
@@ -10,13 +12,16 @@ class Operation:
     Attributes:
         words: The command line. `Stage.run` adds the options with which it reaches the cluster.
         voters, standbys: The size of the cluster.
+        faults: Those that can strike it; see `trial`.
     """
 
     words = ()
     voters, standbys = 3, 0
+    faults = ("kill", "interrupt", "reset", "partition", "node-crash")
 
     def __init_subclass__(cls, name=None):
         if name:
+            assert name not in OPERATIONS, f"two operations are called {name}"
             OPERATIONS[name] = cls
 
     def __init__(self, stage):
@@ -45,3 +50,22 @@ class Operation:
     def restore(self):
         """Bring the cluster back after all its nodes have restarted empty."""
         self.stage.restore()
+
+
+class Runbook(Operation):
+    """A series of steps that the operator takes. "kill" stops it after one, and "node-crash" also restarts a node."""
+
+    faults = ("kill", "node-crash")
+
+    def __init__(self, stage):
+        super().__init__(stage)
+        self.remaining = self.steps()
+
+    def steps(self):
+        """Take the steps, and yield a description after each."""
+        raise NotImplementedError
+
+    def finish(self):
+        """Go on from the step at which the operator has stopped."""
+        for step in self.remaining:
+            log.note("operator", f"goes on with {step}")

@@ -1,8 +1,8 @@
 """Turns the script `operation [NAME [FAULT]]` into one for each command, fault and step. "any" stands for all."""
 
+import os
 from random import Random
 
-FAULTS = ("kill", "interrupt", "reset", "partition", "node-crash")
 STEP_MARK = "took the step"
 
 
@@ -19,14 +19,14 @@ def trials(runner, seed, script, sample=None):
     from tests.server_sim.operations import catalog
 
     name, fault = (*script.split()[1:], "any", "any")[:2]
-    names, faults = sorted(catalog.operations()) if name == "any" else [name], FAULTS if fault == "any" else [fault]
-    scripts = []
-    for outcome in sorted(
-        runner.run_all((seed, f"operation {one} none 0") for one in names), key=lambda one: one.script
-    ):
-        steps = range(1, 1 + sum(STEP_MARK in line for line in outcome.log))
-        found = [outcome.script.replace("none 0", f"{one} {step}") for one in faults for step in steps]
-        if outcome.rule or not found:
-            found = [outcome.script]
-        scripts += Random(f"{seed} {outcome.script}").sample(found, min(sample, len(found))) if sample else found
+    rng = Random(f"{seed} {os.environ.get('TEST_ROTATION')}")  # CI moves the sample with the source
+    operations, scripts = catalog.operations(), []
+    for one in sorted(operations) if name == "any" else [name]:
+        faults = [each for each in operations[one].faults if fault in ("any", each)]
+        plain = runner.run(seed, f"operation {one} none 0")
+        steps = range(1, 1 + sum(STEP_MARK in line for line in plain.log))
+        found = [f"operation {one} {each} {step}" for each in faults for step in steps]
+        if plain.rule or not steps:
+            found = [plain.script]
+        scripts += rng.sample(found, min(sample, len(found))) if sample else found
     return scripts

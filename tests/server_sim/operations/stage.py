@@ -4,6 +4,8 @@ import json
 
 import click
 
+from raftkv.client.direct import DirectConnection
+from raftkv.errors import RaftkvError
 from raftkv_cli.main import main
 from tests.server_sim import log
 from tests.server_sim.disasters.site import TIMEOUT_S, Command, Site
@@ -21,12 +23,14 @@ class Stage(Site):
 
     Attributes:
         backed_up: The sets and their members that were reported as backed up.
+        password: That of the clients, if the cluster has one. The commands use `password_file`.
     """
 
     def __init__(self, root, rng, voters, standbys):
         super().__init__(root, rng, voters, standbys, has_backup=True)
         self.root, self.console = root, NETWORK.add_machine("192.0.2.251")
         self.backed_up, self.secret_file = set(), root / "operator.secret"
+        self.password, self.password_file = None, root / "operator.password"
         self._lost_groups = {}
         self.secret_file.write_bytes(SECRET)
         self.history.elected = lambda host: None  # a trial has several epochs, and may have several groups
@@ -48,6 +52,15 @@ class Stage(Site):
             groups.setdefault(host.node.group, []).append(host)
         return groups
 
+    def call(self, host, *words):
+        try:
+            with DirectConnection(str(host.client), timeout_s=TIMEOUT_S) as connection:
+                if self.password:
+                    connection.call("AUTH", self.password)
+                return connection.call(*words)
+        except RaftkvError:
+            return None
+
     # Commands.
 
     def begin(self, *words):
@@ -60,7 +73,7 @@ class Stage(Site):
             "--cluster": ",".join(f"{host.name}={host.peer}" for host in self.listed),
             "--secret-file": str(self.secret_file),
             "--timeout": str(TIMEOUT_S),
-        }
+        } | ({"--password-file": str(self.password_file)} if self.password else {})
         known = {flag for parameter in command.params for flag in parameter.opts}.difference(words)
         added = [word for option in options.items() if option[0] in known for word in option]
         return Command("command", self.console, words + added)
@@ -89,6 +102,12 @@ class Stage(Site):
         assert self.run("bootstrap") == 0
         assert self.wait(lambda: len(self.running()) == len(self.hosts) and all(one.node.leader for one in self.hosts))
         self.back_up()
+
+    def restart(self, host):
+        """Restart a node, and wait until it follows a leader."""
+        self.kill(host)
+        self.start(host)
+        self.require(self.wait(lambda: host.node and host.node.leader), LOSES_NOTHING, f"{host.name} does not return")
 
     def ask(self, *words):
         """Return the first host that answers `words` without an error, and its reply."""
@@ -122,11 +141,17 @@ class Stage(Site):
         self._lost_groups, running = self.groups(), self.running()
         self.wipe(*self.hosts)
         self.start(*running, *stopped)
+        if not any(self._lost_groups):
+            self.listed = [host for host in self.hosts if host.process]
 
-    def restore(self):
-        """Follow the runbook for the loss of all disks."""
+    def recover_groups(self):
+        """Recover each group that `lose_everything` has wiped."""
         for group in self._lost_groups:
             code = self.run("recover", "--yes", *(("--group", group) if group else ()))
             self.require(code == 0, LOSES_NOTHING, f"after the loss of all disks, `recover` exits with {code}")
+
+    def restore(self):
+        """Follow the runbook for the loss of all disks."""
+        self.recover_groups()
         if any(self._lost_groups):
             self.require(self.run("shard", "resume", "--yes") == 0, LOSES_NOTHING, "`shard resume` fails")

@@ -13,8 +13,8 @@ from tests.server_sim.world import tcp
 from tests.server_sim.world.scheduler import current_process
 
 _READS = re.compile(
-    r"(AUTH|HELLO|PING|SELECT|CLIENT|CLUSTER|INFO|TYPE|EXISTS|GET|SCAN|DBSIZE|RAFTKV\.(STATUS|REVISIONS))\b"
-    r"|RAFTKV\.SHARD (STATE|CHECK|NODE|USAGE|IMPACT)|Describe|Read|Check"
+    r"(AUTH|HELLO|PING|SELECT|CLIENT|CLUSTER|COMMAND|ROLE|INFO|TYPE|EXISTS|GET|SCAN|DBSIZE|RAFTKV\.(STATUS|SHARDS|REVISIONS))\b"
+    r"|RAFTKV\.SHARD (STATE|CHECK|NODE|USAGE|CLIENTS)|Describe|Read|Check"
 )
 
 
@@ -70,7 +70,7 @@ class Steps:
         """Return the request in `packet` and its destination, if it may change something."""
         request, self._operator_request = self._operator_request, ""
         if packet.startswith(b"*"):
-            request = b" ".join(packet.split(b"\r\n")[2:7:2]).decode(errors="replace")
+            request = b" ".join(word[:20] for word in packet.split(b"\r\n")[2:7:2]).decode(errors="replace")
         elif BOOTSTRAP.encode() in packet:
             self._releasing.add(endpoint)
         elif endpoint in self._releasing:

@@ -27,6 +27,7 @@ import greenlet
 
 from tests.server_sim import log
 from tests.server_sim.operations import catalog
+from tests.server_sim.operations.operation import Runbook
 from tests.server_sim.operations.plan import STEP_MARK
 from tests.server_sim.operations.stage import Stage
 from tests.server_sim.operations.steps import Steps
@@ -58,7 +59,7 @@ class Trial:
     def run(self):
         stage, operation = self._stage, self._operation
         operation.prepare()
-        code = self._run_command()
+        code = self._follow_runbook() if isinstance(operation, Runbook) else self._run_command()
         operation.check()
         is_healthy, errors = stage.run("health") == 0, stage.diagnose()
         has_advice = errors and all(error["next_step"] for error in errors)
@@ -66,6 +67,18 @@ class Trial:
         if errors or code not in (None, 0):
             self._finish()
         self._lose_disks()
+
+    def _follow_runbook(self):
+        stage = self._stage
+        for number, step in enumerate(self._operation.remaining, 1):
+            log.note("operator", f"{STEP_MARK} {number}: {step}")
+            if number == self._step:
+                if self._fault == "node-crash":
+                    stage.kill(host := stage.hosts[(number + stage.rng.randrange(2)) % len(stage.hosts)])
+                    stage.start(host)
+                stage.pause(REST_S)
+                return
+        stage.require(stage.wait(self._operation.is_complete, REST_S), FINISHES, "the runbook leaves work undone")
 
     def _run_command(self):
         stage, operation = self._stage, self._operation

@@ -1,21 +1,52 @@
 """The commands that found a cluster, or change its members."""
 
+from raftkv_cli.commands.init_files import UNFOUNDED_FILE
 from tests.server_sim.ledger import member_named
 from tests.server_sim.operations.operation import Operation
+from tests.server_sim.operations.stage import LOSES_NOTHING
+from tests.server_sim.operations.trial import NAMES_STEP
 
 
 class Bootstrap(Operation, name="bootstrap"):
-    words = ("bootstrap",)
+    """It has the settings file and the file `unfounded` that `raftkv init` leaves."""
 
     def prepare(self):
-        self.stage.start(*self.stage.hosts)
-        self.stage.pause(1)
+        stage = self.stage
+        self._marker, settings = stage.root / UNFOUNDED_FILE, stage.root / "operator.toml"
+        self.words = "bootstrap", "--config", settings
+        self._marker.touch()
+        settings.touch()
+        stage.start(*stage.hosts)
 
     def is_complete(self):
         return bool(self.stage.leader())
 
     def has_effect(self):
-        return any(host.node for host in self.stage.hosts)
+        return any(host.node for host in self.stage.hosts) or not self._marker.exists()
+
+    def check(self):
+        is_guarded = not (self._marker.exists() and any(host.node for host in self.stage.hosts))
+        self.stage.require(
+            is_guarded, LOSES_NOTHING, "after a total loss, the same command would found another cluster"
+        )
+
+    def finish(self):
+        if self.stage.run(*self.words) == 1:
+            self.stage.require("--again" in self.stage.last_output()[-1], NAMES_STEP, "the refusal names no step")
+            self.stage.run(*self.words, "--again")
+
+
+class Transfer(Operation, name="leader-transfer"):
+    faults = ("kill", "interrupt", "reset", "partition")  # a crash changes the leader too
+
+    def prepare(self):
+        stage = self.stage
+        stage.found()
+        self._successor = next(host for host in stage.voters if host is not stage.wait(stage.leader))
+        self.words = "leader", "transfer", "--to", self._successor.name
+
+    def is_complete(self):
+        return self.stage.leader() is self._successor
 
 
 class MemberChange(Operation):
@@ -59,10 +90,6 @@ class ReplaceByStandby(MemberChange, name="member-replace-by"):
     def disturb(self):
         self.stage.wipe(self.stage.hosts[2])
         self.stage.pause(3)
-
-    def restore(self):
-        self.stage.listed = self.stage.hosts[:2] + self.stage.standbys
-        super().restore()
 
 
 class Promote(MemberChange, name="member-promote"):

@@ -1,0 +1,56 @@
+"""Mutants of the commands of several steps."""
+
+import functools
+
+from raftkv.admin import cluster, effects
+from raftkv.client.direct import DirectConnection
+from raftkv.server.startup import existing_cluster
+from raftkv_cli.commands import bootstrap
+from tests.cli import test_interruptions
+from tests.mutants.mutant import Checks
+from tests.mutants.registry import plant
+from tests.mutants.server_sim import MUTANT_VARIABLE, SimulatedServers
+from tests.server_sim.operations.stage import LOSES_NOTHING
+from tests.server_sim.operations.trial import TRUE_EXIT
+
+
+def in_trial(rule, finds, words):
+    """Like `plant_in_servers`, for the script `operation WORDS`."""
+
+    def register(mutate):
+        @functools.wraps(mutate)
+        def everywhere(patch):
+            patch.setenv(MUTANT_VARIABLE, f"{__name__}:{mutate.__name__}")
+            mutate(patch)
+
+        return plant(rule, by=SimulatedServers((finds,), scenario=f"operation {words}"))(everywhere)
+
+    return register
+
+
+@in_trial("existing-cluster", LOSES_NOTHING, "recover-from-standby none 0")
+def an_empty_voter_forgets_the_standby(patch):
+    """`raftkv bootstrap` releases voters whose standby has the only copy."""
+    patch.setattr(existing_cluster._WaitingHost, "_note_holder", lambda host, caller: None)
+
+
+@in_trial("existing-cluster", LOSES_NOTHING, "bootstrap kill 6")
+def the_file_unfounded_outlasts_the_release(patch):
+    """A killed `raftkv bootstrap` leaves the permission to found a cluster."""
+    patch.setattr(bootstrap, "_delete", lambda marker: None)
+
+
+@in_trial(TRUE_EXIT, TRUE_EXIT, "leader-transfer interrupt 2")
+def an_interruption_hides_earlier_changes(patch):
+    """Only the last error decides the exit code."""
+    patch.setattr(effects.Effects, "changes", property(lambda record: 0, lambda record, value: None))
+
+
+def _unanswered_change():
+    test_interruptions.test_a_change_without_a_known_outcome_goes_to_no_other_node(None, 3)
+
+
+@plant(TRUE_EXIT, by=Checks((_unanswered_change,)))
+def an_unanswered_change_counts_as_unsent(patch):
+    """A change whose reply is lost goes to the next node, and then counts as having had no effect."""
+    patch.setattr(cluster, "_call_once", DirectConnection.call)
