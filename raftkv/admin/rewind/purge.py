@@ -48,7 +48,7 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
             try:
                 if node.client is None:
                     raise InvalidRequest("it is unreachable")
-                left.append(_purge(admin.at(node.client)))
+                _purge(admin.at(node.client))
                 result.purged.append(prefix + node.name)
             except RaftkvError as error:
                 result.failed[prefix + node.name] = str(error)
@@ -110,21 +110,17 @@ def _drop_replies(group: Admin) -> str:
     return ""
 
 
-def _purge(node: Admin) -> str:
-    """Purge one node, and return which past values its state still keeps."""
+def _purge(node: Admin) -> None:
+    """Purge one node, and wait until that has succeeded."""
     node.ask(COMMAND.decode(), "PURGE")
-    left = ""
 
     def is_done() -> bool:
-        nonlocal left
         report = msgspec.json.decode(cast("bytes", node.ask("RAFTKV.STATUS")), type=ClusterStatus).report
         if report is None or report.history is None or report.history.purging:
             return False
         if report.history.purged_index == 0:
             raise Unavailable(f"{report.history.purge_problem or 'it has restarted meanwhile'}; purge again")
-        left = report.history.purge_problem
         return True
 
     if not poll(is_done, PURGE_TIMEOUT_S, POLL_S):
         raise Uncertain(f"timed out after {PURGE_TIMEOUT_S:g} s waiting for the purge to end")
-    return left
