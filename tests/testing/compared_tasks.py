@@ -5,7 +5,6 @@ import contextvars
 import os
 import sys
 import threading
-from contextvars import Context
 from dataclasses import dataclass
 
 import raftkv
@@ -66,7 +65,7 @@ def meets_a_conflict(job: raftkv.Job) -> int:
     view = totals.using(job.writes)
     view["copy"] = view.get("contended", 0)
     if job.attempt == 1:
-        Context().run(client.hset, totals.name, "contended", 7)  # as another program would
+        contextvars.Context().run(client.hset, totals.name, "contended", 7)  # as another program would
     return job.attempt
 
 
