@@ -11,7 +11,6 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedCounter, ReplicatedList, ReplicatedQueue, ReplicatedSet
-from raftkv.client.commands import Commands
 
 
 def test_a_counter_loses_nothing(node: Node) -> None:
@@ -142,10 +141,10 @@ def test_a_true_argument_of_get_waits_without_a_limit(node: Node, monkeypatch: p
     """As in `queue.Queue`, although True equals 1."""
     jobs, waits = ReplicatedQueue(node, "blocking"), []
 
-    async def blpop(client: object, name: str, wait_s: float) -> tuple[str, bytes] | None:
+    async def pop_at(position: int, wait_s: float) -> tuple[int] | None:
         waits.append(wait_s)
-        return (name, b"1") if len(waits) == 3 else None
+        return (1,) if len(waits) == 3 else None
 
-    monkeypatch.setattr(Commands, "blpop", blpop)
+    monkeypatch.setattr(jobs, "_pop_at", pop_at)
     assert jobs.get(True) == 1
     assert min(waits) > 1
