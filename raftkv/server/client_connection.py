@@ -687,14 +687,21 @@ class ClientConnection(asyncio.Protocol):
     @property
     def address(self) -> str:
         """The client's address, as text."""
-        return as_text(self.transport.get_extra_info("peername"))
+        return self._address_of("peername")
+
+    def _address_of(self, end: str) -> str:
+        """As in Redis, both ends of a Unix socket are its path with the port 0."""
+        if isinstance(address := self.transport.get_extra_info(end), tuple):
+            return as_text(address)
+        is_listening = self._server.socket_name and self.transport.get_extra_info("sockname")
+        return f"{self._server.socket_name if is_listening else 'in-process'}:0"
 
     def facts(self) -> SocketFacts:
         """Return what CLIENT LIST shows about the socket."""
         transport = self.transport
         descriptor = transport.get_extra_info("socket")
         return SocketFacts(
-            local_address=as_text(transport.get_extra_info("sockname")),
+            local_address=self._address_of("sockname"),
             descriptor=-1 if descriptor is None else descriptor.fileno(),
             age_seconds=int(self._server.time() - self.opened),
             idle_seconds=(self._server.now_ms() - self.last_request_ms) // 1000,
@@ -724,7 +731,7 @@ class ClientConnections:
         "_made_progress", "_next_id", "arrived", "connections_received", "connections_rejected",
         "events", "inbox", "inbox_ms", "input_budget", "max_connections", "max_output_bytes", "now_ms",
         "outbox", "protocol_errors", "read_throttle", "received_bytes", "request_limits", "request_throttle",
-        "requires_authentication", "sink", "slow_clients",
+        "requires_authentication", "sink", "slow_clients", "socket_name",
     )  # fmt: skip
 
     def __init__(
@@ -761,6 +768,8 @@ class ClientConnections:
         self.connections_rejected = 0
         self.protocol_errors = 0
         self.slow_clients = 0
+        self.socket_name = ""
+        """The path of the node's Unix socket, percent-encoded so that clients can parse the lines that show it."""
 
         self._clients: dict[int, ClientConnection] = {}
         self._all: set[ClientConnection] = set()  # includes rejected sockets that are still closing

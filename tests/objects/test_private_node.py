@@ -10,8 +10,10 @@ import subprocess
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
+import redis
 from click.testing import CliRunner
 
 import raftkv
@@ -234,6 +236,19 @@ def test_nodes_with_a_second_secret_may_differ_in_their_passwords(site):
     first = site.node(password="a password", **settings).start(serving=False)
     site.node("n2", **settings).start().client.set("key", "value")
     assert first.client.get("key") == b"value"
+
+
+def test_redis_py_parses_the_addresses_of_clients_without_a_port(site):
+    with bare(site, site.root / "my data=1] x") as node, redis.Redis(unix_socket_path=str(socket_of(node))) as client:
+        shown, own = quote(str(socket_of(node))), client.client_info()
+        assert (own["addr"], own["laddr"], own["flags"]) == (f"{shown}:0", f"{shown}:0", "U")
+        assert client.config_get("unixsocket") == {"unixsocket": str(socket_of(node))}
+        with client.monitor() as monitor:
+            client.set("a", "1")
+            node.client.set("b", "2")
+            seen = (monitor.next_command() for _ in range(20))
+            writers = (line["client_port"] for line in seen if line["command"].endswith(("a 1", "b 2")))
+            assert (next(writers), next(writers)) == (shown, "in-process")
 
 
 def test_git_leaves_out_the_directory_of_a_new_node(tmp_path, own_logging):

@@ -45,7 +45,7 @@ class Sink:
         self.departures.opened(connection_id, socket)
         self.waiting[connection_id] = []
         self.journal.add(("open", connection_id))
-        assert address.startswith(("127.0.0.1:", "unknown"))
+        assert address.startswith(("127.0.0.1:", "in-process:0"))
         transaction = ClientTransaction(TransactionTotals())
         self.connections[connection_id] = Connection(connection_id, address, [], [], transaction, ReplyWindow(1))
         return self.connections[connection_id]

@@ -203,7 +203,7 @@ class ClientCommands:
         blocked = self._delayed.holds(connection.id) or self._is_parked(connection)
         flags = "O" * self._monitors.watches(connection) + "P" * connection.subscribed + "x" * (transaction.queued >= 0)
         flags += "b" * blocked + self._tracking.flags_of(connection)
-        flags += "c" * connection.closing + "r" * connection.readonly
+        flags += "c" * connection.closing + "U" * connection.is_at_socket + "r" * connection.readonly
         channels, patterns, shards = self._pubsub.counts(connection)
         user = (connection.user or DEFAULT).decode("utf-8", "backslashreplace")
         memory = unparsed + request_bytes + transaction.size + unsent

@@ -49,7 +49,6 @@ _FIXED: Final = {
     "slave-read-only": "no",
     "slaveof": "",
     "timeout": "0",
-    "unixsocket": "",
 }
 """The same on every node: writes are synced before they are acknowledged, and nothing is evicted."""
 
@@ -187,6 +186,7 @@ class Configuration:
                     "proto-max-bulk-len": str(facts.max_bulk_bytes),
                     "tcp-backlog": str(facts.tcp_backlog),
                     "tcp-keepalive": str(facts.keep_alive_seconds),
+                    "unixsocket": facts.unix_socket.decode(errors="replace"),
                 }.items()
             )
         )

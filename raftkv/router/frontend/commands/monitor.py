@@ -57,10 +57,11 @@ class Monitors:
         database = connection.next_database
         for pending in connection.backlog:
             database = reduce(_database_after, pending.requests[pending.position :], database)
+        client = f"unix:{connection.address.removesuffix(':0')}" if connection.is_at_socket else connection.address
         for request in requests:
             database = _database_after(database, request)
             if _is_shown(request):
-                line = Simple(f"{seconds}.{microseconds:06} [{database} {connection.address}] {_shown(request)}")
+                line = Simple(f"{seconds}.{microseconds:06} [{database} {client}] {_shown(request)}")
                 for one in self.watching.values():
                     one.push(line)
 
