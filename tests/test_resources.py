@@ -1,10 +1,16 @@
-"""The CPUs that a worker may use."""
+"""The CPUs and the memory that a process may use."""
 
 import os
 
 import pytest
 
-from raftkv.resources import usable_cpus
+from raftkv.resources import physical_bytes, usable_bytes, usable_cpus
+
+
+def write_cgroups(root, cgroup, files):
+    for name, text in {"proc/self/cgroup": cgroup, **{f"sys/fs/cgroup/{k}": v for k, v in files.items()}}.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text + "\n")
 
 
 @pytest.mark.parametrize(
@@ -22,7 +28,20 @@ from raftkv.resources import usable_cpus
 def test_the_lowest_of_the_affinity_and_the_quotas_counts(tmp_path, monkeypatch, cgroup, files, expected):
     """With cgroup v1 and v2, also above the process's own cgroup."""
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(8)), raising=False)
-    for name, text in {"proc/self/cgroup": cgroup, **{f"sys/fs/cgroup/{k}": v for k, v in files.items()}}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text + "\n")
+    write_cgroups(tmp_path, cgroup, files)
     assert usable_cpus(tmp_path) == expected
+
+
+@pytest.mark.parametrize(
+    ("cgroup", "files", "data_limit", "expected"),
+    [
+        ("0::/", {"memory.max": "max"}, -1, physical_bytes()),
+        ("0::/a/b", {"a/memory.max": "5000", "a/b/memory.max": "max"}, -1, 5000),
+        ("4:memory:/host/path", {"memory/memory.limit_in_bytes": "6000"}, 7000, 6000),
+        ("0::/", {"memory.max": "8000"}, 7000, 7000),
+    ],
+)
+def test_the_lowest_limit_on_memory_counts(tmp_path, monkeypatch, cgroup, files, data_limit, expected):
+    monkeypatch.setattr("resource.getrlimit", lambda kind: (data_limit, -1))
+    write_cgroups(tmp_path, cgroup, files)
+    assert usable_bytes(tmp_path) == expected

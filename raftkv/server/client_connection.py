@@ -46,7 +46,7 @@ from raftkv.router.overload.departures import ClientSocket
 from raftkv.router.overload.input_budget import InputBudget, Router
 from raftkv.router.overload.limits import SHORT_BYTES, SKIPPED_BYTES_DISCOUNT
 from raftkv.router.overload.read_throttle import ReadThrottle, RequestThrottle
-from raftkv.router.overload.reply_budget import ReplyBudget
+from raftkv.router.overload.reply_budget import ReplyBudget, estimate_bytes
 from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
 
@@ -482,7 +482,7 @@ class ClientConnection(asyncio.Protocol):
             self.encoding.append((ChunkedEncoder(replies, protocol), answers_request))
             if len(self.encoding) == 1:
                 self._encode()
-            self._report_output_level()
+            self._report_output_level(estimate_bytes(replies) if self.encoding else 0)
             return
         data = encode_replies(replies, protocol)
         if pushes:
@@ -501,15 +501,18 @@ class ClientConnection(asyncio.Protocol):
         sent = self.written_bytes - self.transport.get_write_buffer_size()
         return sent >= self._replies_end and not (self.encoding and self.encoding[0][1])
 
-    def _report_output_level(self) -> None:
-        """Notify the router when the output becomes full, and when it has drained."""
+    def _report_output_level(self, unencoded_bytes: int = 0) -> None:
+        """Notify the router when the output becomes full, and when it has drained.
+
+        Encoding a long reply takes many loop iterations, so it is first charged by the estimate `unencoded_bytes`.
+        """
         full = self._writing_paused or bool(self.encoding) or self.output_bytes > OUTPUT_BYTES
         budget = self._server.sink.reply_budget
         if not full:
             budget.release(self.id)
         elif not self.transport.is_closing():  # every client may hold what backpressure and a short reply leave
             hold = budget.hold_in_reserve if self._has_only_pushes else budget.hold
-            hold(self.id, self._unsent_bytes - OUTPUT_BYTES - SHORT_BYTES)
+            hold(self.id, max(self._unsent_bytes, unencoded_bytes) - OUTPUT_BYTES - SHORT_BYTES)
         if full != self.state.output_full:
             if full:
                 self._server.sink.output_full(self.id)

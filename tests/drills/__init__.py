@@ -9,6 +9,7 @@ with only data rights.
 
     test_drills.py   the runbooks
     test_total_loss.py  the runbook for the loss of all machines
+    test_memory.py   bursts of requests with long replies, on nodes whose memory is capped
     test_patroni.py  Patroni behind a firewall: patroni_procedures.py on a patroni_cluster.py
     test_web_program.py  a PySyncObj web program on three machines: web_procedures.py
     namespaces.py    isolates those two

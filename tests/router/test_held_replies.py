@@ -250,3 +250,14 @@ def test_a_script_waits_for_the_backup_whatever_it_returns():
     node.run([b"EVAL", TAKE, b"1", b"empty"])
     assert node.time_out() == []
     assert node.finish() == [None]
+
+
+def test_long_held_replies_count_towards_the_reply_budget():
+    node = HoldingNode(reply_budget_bytes=1 << 20)
+    node.run([b"SET", b"large", bytes(1 << 20)], connection=4)
+    node.backup.confirm()
+    for number in (1, 2):
+        node.run("GET large", connection=number)
+    assert node.router.reply_budget.is_tight
+    node.finish()
+    assert not node.router.reply_budget.is_tight

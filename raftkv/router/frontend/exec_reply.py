@@ -13,7 +13,9 @@ from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.transactions import MAX_REPLY_BYTES, REPLY_OMITTED
 from raftkv.kv.replies import Failure, Reply, Verbatim, reply_bytes
 from raftkv.router.connection import UNFINISHED, Connection
+from raftkv.router.overload.limits import SHORT_BYTES
 from raftkv.router.overload.loop_budget import LoopBudget
+from raftkv.router.overload.reply_budget import ReplyBudget
 from raftkv.router.replicated.ack_levels import UNDER_REPLICATED
 from raftkv.router.transaction_state import Item
 
@@ -28,6 +30,10 @@ iteration fit into the queue of a peer connection."""
 _SMALL_BYTES: Final = 64
 """A reply up to this size is never omitted."""
 
+NO_MEMORY: Final = Failure(
+    "ERR", "the command was executed, but its reply was omitted, because unread replies exceed max_output_bytes"
+)
+
 
 class ExecReply:
     """The conversion (`Connection.convert_next`) of the reply to a transaction's logged commands.
@@ -38,6 +44,7 @@ class ExecReply:
         selected: the database in which the connection stays if the transaction was applied.
         execute: returns the reply to one of `items`.
         budget: limits the work of one loop iteration.
+        reply_budget: limits the replies that the transactions of all clients collect at the same time.
     """
 
     def __init__(
@@ -47,12 +54,15 @@ class ExecReply:
         selected: int | None,
         execute: Callable[[Connection, Item], Reply],
         budget: LoopBudget,
+        reply_budget: ReplyBudget,
     ) -> None:
         self._connection = connection
         self._items = items
         self._selected = selected
         self._execute = execute
         self._budget = budget
+        self._reply_budget = reply_budget
+        self._kept_bytes = 0
         self._slices: Iterator[Reply] | None = None
 
     def __call__(self, logged: Reply) -> Reply:
@@ -61,6 +71,7 @@ class ExecReply:
             self._slices = self._merge(logged)
         reply = next(self._slices)
         if reply is not UNFINISHED:
+            self._reply_budget.withhold(self._kept_bytes, 0)
             self._slices = None  # it refers to this object, and would keep the replies until a garbage collection
         return reply
 
@@ -73,7 +84,7 @@ class ExecReply:
             connection.database = self._selected
         others: Iterator[Reply] = iter(logged if isinstance(logged, list) else ())
         replies: list[Reply] = []
-        executed = unpaid_bytes = size = 0
+        executed = unpaid_bytes = 0
         for item in self._items:
             if not isinstance(item, ConnectionCommand):
                 replies.append(next(others, None) if item is None else self._execute(connection, item))
@@ -88,7 +99,17 @@ class ExecReply:
             unpaid_bytes += _COMMAND_BYTES + sum(map(len, item.args))
             cost, unpaid_bytes = divmod(unpaid_bytes, _BYTES_PER_SLOW_COMMAND)
             budget.left -= cost
-            reply_size = len(reply.text) if isinstance(reply, Verbatim) else reply_bytes(reply)
-            size += reply_size
-            replies.append(REPLY_OMITTED if size > MAX_REPLY_BYTES and reply_size > _SMALL_BYTES else reply)
+            replies.append(self._keep(reply))
         yield replies if isinstance(logged, list) else logged
+
+    def _keep(self, reply: Reply) -> Reply:
+        """Charge for the reply to a local command and return it, or return the error that replaces it."""
+        size = len(reply.text) if isinstance(reply, Verbatim) else reply_bytes(reply)
+        if size > _SMALL_BYTES:
+            if self._kept_bytes + size > MAX_REPLY_BYTES:
+                return REPLY_OMITTED
+            if self._reply_budget.is_exhausted and self._kept_bytes > SHORT_BYTES:
+                return NO_MEMORY
+            self._reply_budget.withhold(self._kept_bytes, self._kept_bytes + size)
+            self._kept_bytes += size
+        return reply

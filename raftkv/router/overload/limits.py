@@ -44,8 +44,9 @@ however little of it the command returns."""
 READ_BYTES_PER_ITERATION: Final = 4 << 20
 """The bytes read from the state for all clients in a loop iteration."""
 
-BACKGROUND_READS: Final = 32
-"""The clients' long reads that are started at a time. Each pins a view of the state, so the others wait."""
+BACKGROUND_READS: Final = 2
+"""The clients' long reads that are started at a time: one for each thread. Each pins a view of the state, and its reply
+does not count towards the budget until the event loop has taken it."""
 
 RESUMED_READS: Final = 1
 """The reads that have waited for the reply budget and run at a time. Their replies count only once they exist."""

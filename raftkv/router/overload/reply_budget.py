@@ -19,7 +19,8 @@ They count against a *reserve* instead, so that they keep nobody waiting.
 
 from __future__ import annotations
 
-from typing import Protocol
+from itertools import islice
+from typing import Final, Protocol
 
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
 from raftkv.router.overload.limits import (
@@ -30,6 +31,8 @@ from raftkv.router.overload.limits import (
     REPLY_RESERVE_FACTOR,
     SHORT_BYTES,
 )
+
+_SAMPLED: Final = 4
 
 
 class Writer(Protocol):
@@ -74,9 +77,14 @@ class ReplyBudget:
             self._held[connection_id] = size
             self._add(size - before)
 
-    def withhold(self, size: int) -> None:
-        """Charge for a long reply that has not reached the server yet. A negative `size` ends the charge."""
-        self._add(size)
+    def withhold(self, before: int, size: int) -> None:
+        """Note that a client's replies that have not reached the server have grown or shrunk from `before` to `size`.
+
+        As in `hold`, short ones are free, and no client counts for more than half.
+        """
+        if max(before, size) > SHORT_BYTES:
+            old, new = (min(max(each - SHORT_BYTES, 0), self._max_bytes // 2) for each in (before, size))
+            self._add(new - old)
 
     def hold_in_reserve(self, connection_id: int, size: int) -> None:
         """Charge the reserve, and no longer the budget, for what a client has unread now."""
@@ -134,6 +142,20 @@ class ReplyBudget:
             del self.writers[writer]
             writer.mark_dirty()
         return True
+
+
+def estimate_bytes(reply: object) -> int:
+    """Estimate the memory of `reply` from a few of its parts, so that the time does not depend on its length."""
+    if isinstance(reply, bytes):
+        return len(reply)
+    if isinstance(reply, SetReply):
+        reply = reply.members
+    elif isinstance(reply, Pairs | Named):
+        reply = reply.pairs
+    if not (reply and isinstance(reply, list | tuple | dict)):
+        return 0
+    sample = [*islice(reply.items(), _SAMPLED)] if isinstance(reply, dict) else reply[:: len(reply) // _SAMPLED + 1]
+    return len(reply) * (ARGUMENT_BYTES + sum(map(estimate_bytes, sample)) // len(sample))
 
 
 def is_longer(reply: Reply, size: int) -> bool:

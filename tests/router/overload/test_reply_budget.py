@@ -2,19 +2,32 @@
 
 import pytest
 
-from raftkv.kv.replies import Named, Pairs, SetReply
+from raftkv.kv.replies import Named, Pairs, SetReply, Simple, data_bytes
+from raftkv.kv.sessions import DROPPED, LIMITS
+from raftkv.router.frontend.exec_reply import NO_MEMORY
 from raftkv.router.frontend.stopping import STOPPING
-from raftkv.router.overload.limits import REPLY_PARTS, REPLY_RESERVE_FACTOR, RESUMED_READS
-from raftkv.router.overload.reply_budget import ReplyBudget, is_longer
+from raftkv.router.overload.limits import (
+    BACKGROUND_READS,
+    OVERRUN_FACTOR,
+    REPLY_PARTS,
+    REPLY_RESERVE_FACTOR,
+    RESUMED_READS,
+)
+from raftkv.router.overload.reply_budget import ReplyBudget, estimate_bytes, is_longer
 from tests.router.harness import RouterHarness
 
 BUDGET = 1 << 20
 LONG = bytes(BUDGET // REPLY_PARTS + 1)
+HUGE = bytes(LIMITS.unacknowledged_bytes)
 PAUSED = (101, 102, 103, 104)
 
 
 @pytest.fixture
 def node():
+    return leader()
+
+
+def leader():
     """A leader with a long and a short value, and the connections 1 to 5."""
     node = RouterHarness(reply_budget_bytes=BUDGET)
     node.lead()
@@ -78,7 +91,9 @@ def test_slow_reads_wait_and_resume_a_few_at_a_time_in_order(node):
         node.ask("KEYS *", connection=number)
     settle(node)
     while node.replica.slow:
+        assert len(node.replica.slow) <= BACKGROUND_READS
         node.replica.slow.pop(0)[1]([LONG])
+        node.flush()
     node.router.closed(1)
     settle(node)
     assert (node.replies, node.replica.slow) == ({}, [])
@@ -171,3 +186,88 @@ def test_a_charge_lasts_until_the_whole_reply_is_read():
 )
 def test_nested_replies_are_measured(wrap):
     assert (is_longer(wrap(b"v"), 1000), is_longer(wrap(bytes(1001)), 1000)) == (False, True)
+    assert 1001 <= estimate_bytes(wrap(bytes(1001))) < 1300
+
+
+def burst(node, *requests, clients=range(2, 6)):
+    """Send `requests` from several clients, whose replies each exceed the limit of the log."""
+    node.ask([b"SET", b"huge", HUGE])
+    settle(node)
+    node.replies.clear()
+    for number in clients:
+        node.ask(*requests, connection=number)
+    node.flush()
+
+
+@pytest.mark.parametrize("requests", [["GETEX huge"], ["MULTI", "GET huge", "EXEC"], ["INCR n", "GETEX huge"]])
+def test_writes_that_were_issued_together_wait_once_their_replies_exhaust_the_budget(node, requests):
+    """Other clients' writes pass them, and they do not time out."""
+    burst(node, *requests)
+    hold(node, 4)
+    settle(node)
+    node.ask("INCR other", "GET other")
+    settle(node)
+    node.pass_time(10 * node.settings.timeout_ms)
+    settle(node)
+    assert node.answers() == [1, b"1"]
+    assert [data_bytes(node.answers(number)) > len(HUGE) for number in range(2, 6)] == [True, False, False, False]
+    release(node)
+    assert all(data_bytes(node.answers(number)) > len(HUGE) for number in range(2, 6))
+
+
+def test_a_write_does_not_overtake_its_connections_waiting_one(node):
+    burst(node, "GETEX huge")
+    node.ask("DEL huge", connection=5)
+    hold(node, 4)
+    settle(node)
+    assert not node.answers(5)
+    release(node)
+    assert node.answers(5) == [HUGE, 1]
+
+
+def test_readers_that_one_write_wakes_wait_for_the_budget(node):
+    for number in range(2, 6):
+        node.ask("XREAD BLOCK 0 STREAMS stream 0", connection=number)
+    settle(node)
+    hold(node, 4)
+    node.ask([b"XADD", b"stream", b"1", b"field", HUGE])
+    settle(node)
+    assert node.replies == {1: [b"1-0"]}
+    release(node)
+    assert all(data_bytes(node.answers(number)) > len(HUGE) for number in range(2, 6))
+
+
+def test_a_queued_pop_does_not_happen_once_its_client_has_hung_up(node):
+    burst(node, "GETEX huge", clients=[2])
+    node.ask("GETDEL short", connection=3)
+    hold(node, 4)
+    settle(node)
+    node.router.ended(3)
+    node.pass_time(20)
+    release(node)
+    node.ask("GET short")
+    settle(node)
+    assert (node.answers(3), node.answers()) == ([], [b"v"])
+
+
+@pytest.mark.parametrize(("version", "expected"), [(9, DROPPED), (10, HUGE)], ids=["9", "10"])
+def test_only_an_old_entry_drops_a_reply_when_the_budget_is_overrun(version, expected):
+    node = RouterHarness(version=version, reply_budget_bytes=BUDGET)
+    node.lead()
+    burst(node, "GETEX huge", clients=[1])
+    for number in range(2 * OVERRUN_FACTOR):
+        node.router.reply_budget.hold(100 + number, BUDGET)
+    settle(node)
+    assert node.answers() == [expected]
+
+
+@pytest.mark.long
+def test_transactions_of_local_commands_share_the_budget(node):
+    for number in range(1, 6):
+        node.ask("MULTI", *["COMMAND DOCS"] * 25, "PING", "EXEC", connection=number)
+    for _ in range(20):
+        node.flush()
+    executed = [node.answers(number)[-1] for number in range(1, 6)]
+    assert any(NO_MEMORY in replies for replies in executed)
+    assert all(replies[-1] == Simple("PONG") for replies in executed)
+    assert not node.router.reply_budget.is_tight

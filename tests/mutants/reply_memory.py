@@ -1,0 +1,47 @@
+"""Mutants of the limits on the memory of replies."""
+
+import sys
+from functools import partial
+
+from raftkv.kv.kept_replies import KeptReplies
+from raftkv.kv.sessions import DROPPED, SessionChanges
+from raftkv.router.replicated.session import WriteSession
+from tests.kv import test_reply_memory as kv
+from tests.mutants.mutant import Checks
+from tests.mutants.registry import plant
+from tests.router.overload import test_reply_budget as router
+
+_REPLAY = Checks(
+    (partial(kv.test_replaying_a_burst_of_version_9_holds_few_replies_and_writes_the_same_rows, "retries"),)
+)
+
+
+@plant("reply-memory", by=_REPLAY)
+def every_replica_keeps_every_reply(patch):
+    """No reply is dropped."""
+    patch.setattr(KeptReplies, "_keeps", lambda replies, size, kept_bytes: True)
+
+
+@plant("reply-memory", by=Checks((kv.test_replies_are_dropped_only_after_their_session_has_stored_them,)))
+def a_reply_is_dropped_before_it_is_stored(patch):
+    """What a replica stores depends on whose clients it has."""
+    add = KeptReplies.add
+    patch.setattr(KeptReplies, "add", lambda kept, reply: add(kept, reply) if kept.entry_bytes < 1 << 20 else DROPPED)
+
+
+@plant(
+    "reply-memory",
+    by=Checks((partial(kv.test_commands_are_deferred_until_their_node_has_acknowledged_its_replies, "long", False),)),
+)
+def the_log_does_not_limit_unacknowledged_replies(patch):
+    """All writes in the log are applied, whatever their node has received."""
+    patch.setattr(SessionChanges, "reply_room", lambda changes, batch: sys.maxsize)
+
+
+@plant(
+    "deferral-order",
+    by=Checks((lambda: router.test_a_write_does_not_overtake_its_connections_waiting_one(router.leader()),)),
+)
+def later_writes_pass_one_that_waits_for_the_reply_budget(patch):
+    """Only the writes that return values are held back."""
+    patch.setattr(WriteSession, "_held_for_replies", lambda writes: {run for run in writes._runs if run.returns_values})
