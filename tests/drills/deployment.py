@@ -90,12 +90,8 @@ class Deployment:
 
     def found(self, release=None):
         for name in FOUNDERS:
-            if release:  # it cannot be bootstrapped
-                path = self.prod / name / "raftkv.toml"
-                path.write_text(path.read_text().replace('initial_cluster_state = "existing"\n', ""))
             self.start(name, release)
-        if not release:
-            self.run("bootstrap", "--config", self.prod / "operator.toml")
+        self.run("bootstrap", "--config", self.prod / "operator.toml")
         for name in FOUNDERS:
             self.wait_until_ready(name)
         self.settings["initial_cluster_state"] = "existing"

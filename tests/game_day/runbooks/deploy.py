@@ -2,8 +2,6 @@
 
 from tests.game_day.runbook import runbook
 
-EXISTING = 'initial_cluster_state = "existing"\n'
-
 
 @runbook("deploy.md", "Deploy")
 def deploy(day, page):
@@ -16,15 +14,10 @@ def deploy(day, page):
     page.step("Set up each machine")
     for machine in day.machines:
         set_up_machine(day, machine)
-    is_old = day.release == "OLD"  # that release has no bootstrap, and founds a cluster only without this setting
-    for machine in day.machines if is_old else ():
-        machine.edit_settings(EXISTING)
     page.step("Start each node").run_on(day.machines, may_block=False)  # in three terminals
-    page.step("Found the cluster").run_if(not is_old)
+    page.step("Found the cluster").run()
     for machine in day.machines:
         machine.wait_until_ready()
-        if is_old:
-            machine.edit_settings(EXISTING, EXISTING)
     page.step("Point your commands at the cluster").run()
     page.step("Keep a copy of prod/")
     page.step("production checklist")
