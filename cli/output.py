@@ -13,6 +13,7 @@ from typing import TextIO
 import click
 import msgspec
 
+from raftkv.admin.effects import note_change
 from raftkv.text.terminal import printable
 from raftkv_cli.hints import complete_node_advice
 
@@ -45,6 +46,8 @@ def write_result(output: bytes, *, report_broken_pipe: bool = True) -> None:
     Raises:
         OutputFailed: The result cannot be written.
     """
+    if report_broken_pipe:  # the shell, which goes on with further requests, has its own exit codes
+        note_change()
     try:
         sys.stdout.buffer.write(output)
         sys.stdout.flush()

@@ -13,7 +13,6 @@ from raftkv_cli.backups.location import open_location
 from raftkv_cli.backups.options import key_option, read_passphrase
 from raftkv_cli.config.file import config_option
 from raftkv_cli.output import json_option, print_json, print_line, print_table
-from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.reporter import TerminalReporter
 
 if TYPE_CHECKING:
@@ -40,7 +39,7 @@ def list_command(source: str, backup_key_file: Path | None, as_json: bool) -> No
 
     reporter = TerminalReporter()
     location = open_location(source, "SRC", reporter.warn)
-    with interrupt_on_sigterm(), reporter.progress("listing") as progress:
+    with reporter.progress("listing") as progress:
         listing = list_backups(location, read_passphrase(backup_key_file), progress)
     if as_json:
         print_json(listing)

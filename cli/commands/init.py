@@ -227,7 +227,6 @@ def init(
             "to add nodes to that cluster"
         )
     authority.write_new_files(directory, files)
-    note_change()
     _print_next_steps(directory, nodes, joins=join is not None)
     if backup_key_file is not None:
         click.echo("Keep a copy of the backups' passphrase outside the cluster: nothing can be restored without it.")
@@ -239,6 +238,7 @@ def _finish_join(directory: Path, written: Written, nodes: Sequence[PlannedNode]
     """Copy the other files that the new nodes' settings name, and say what is left to the operator."""
     from raftkv.tls.authority import write_new_files
 
+    note_change()  # the nodes' directories are written
     servers = ",".join(dict.fromkeys(str(node.client) for node in (*written.nodes, *nodes)))
     click.echo(
         f"So that commands also work without the earlier nodes, put this in {quoted(directory / 'client.toml')}:"

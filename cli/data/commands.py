@@ -31,7 +31,7 @@ from raftkv_cli.data.export_steps import db_option, export_options, export_to
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
 from raftkv_cli.data.summary import print_summary
 from raftkv_cli.output import json_option, print_line
-from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
+from raftkv_cli.progress import progress_bar
 
 _timeout_option = partial(
     click.option, "--timeout", type=Seconds(0, LONGEST_TIMEOUT_S, min_open=True), show_default=True, metavar="SECONDS"
@@ -136,7 +136,7 @@ def import_file(
     to_registry: bool = False,
 ) -> NoReturn:
     """Check and import the file `name`, print the summary, and exit."""
-    with interrupt_on_sigterm(), tempfile.TemporaryFile() as spool:
+    with tempfile.TemporaryFile() as spool:
         target = db if db is not None else admin.settings.db or None
         checked = CheckedFile(spool, target, to_registry=to_registry, reporter=admin.reporter)
         is_rdb = _check_file(name, form, checked, admin.reporter)

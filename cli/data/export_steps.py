@@ -19,7 +19,7 @@ from raftkv.kv.algorithms.glob import Pattern
 from raftkv_cli.data.input_file import STANDARD_STREAM
 from raftkv_cli.data.output_file import open_output
 from raftkv_cli.output import print_json, print_line
-from raftkv_cli.progress import interrupt_on_sigterm, progress_bar
+from raftkv_cli.progress import progress_bar
 
 db_option = partial(click.option, "--db", type=click.IntRange(0, DATABASES - 1), metavar="N")
 
@@ -54,7 +54,7 @@ def export_to(
 
     The export is written even if it lacks tasks, because a pipeline may already have emptied the previous one.
     """
-    with interrupt_on_sigterm(), open_output(file, form, replace) as output, ExitStack() as spools:
+    with open_output(file, form, replace) as output, ExitStack() as spools:
         if form == "resp" and output.isatty():
             raise click.UsageError("--format resp is binary; name a FILE, or pipe it into `redis-cli --pipe`")
         snapshots = take(spools)

@@ -12,6 +12,7 @@ from typing import cast
 import click
 
 from raftkv.admin.cluster import Admin
+from raftkv.admin.effects import note_change
 from raftkv.admin.rewind.fetch import Spool
 from raftkv.admin.rewind.groups import fetch_plans, list_writes
 from raftkv.admin.rewind.plan import carry_out
@@ -43,7 +44,6 @@ from raftkv_cli.history.next_steps import print_next_steps, repeat_commands
 from raftkv_cli.history.options import MomentType, moment_from, position_option, selection_options
 from raftkv_cli.history.report import Report
 from raftkv_cli.output import json_option, print_json, print_line
-from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.shards.option import group_option
 
 
@@ -229,12 +229,13 @@ def _warn_of_unescaped_keys(admin: Admin, group: str | None, request: PlanRewind
 def _carry_out(plan: Spool, admin: Admin, report: Report, *, resumed: bool) -> BaseException | None:
     """Return what stopped the rewind. If nothing did, its file is deleted."""
     try:
-        with interrupt_on_sigterm():
-            carry_out(plan, admin, report, resumed=resumed)
+        carry_out(plan, admin, report, resumed=resumed)
     except (RaftkvError, KeyboardInterrupt) as error:
         if not report.applied:
             raise
         return error
+    if report.applied:
+        note_change()
     if report.saved:
         report.saved.path.unlink(missing_ok=True)
     return None

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from raftkv.admin.effects import changing, note_change, recording
 from raftkv.errors import InvalidSettings, Unavailable, Uncertain
 from raftkv_cli.main import main
+from raftkv_cli.output import write_result
 from tests.cli.fake_cluster import transferring
 from tests.cli.fake_node import FakeNode
 
@@ -43,6 +44,10 @@ def test_the_exit_code_depends_on_whether_a_change_came_first(ending):
     before, after = run_as_command(end), run_as_command(lambda: (note_change(), end()))
     assert (before.exit_code, after.exit_code) == (code, 3)
     assert "may have taken effect" in after.stderr
+
+
+def test_an_interruption_after_the_reply_does_not_deny_a_write():
+    assert run_as_command(lambda: (write_result(b"OK\n"), fail(KeyboardInterrupt))).exit_code == 3
 
 
 @pytest.mark.parametrize(("error", "changes"), [(Unavailable, 1), (Uncertain, 2), (KeyboardInterrupt, 2)])
