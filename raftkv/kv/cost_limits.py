@@ -160,8 +160,9 @@ class Budget:
 
     @property
     def handled_bytes(self) -> int:
-        """The bytes that the entry's finished commands have visited, rewritten or returned."""
-        return self._earlier_bytes + self._earlier_visited_bytes
+        """The bytes that the entry has visited, rewritten or returned."""
+        current = self._held_bytes + self._answered_bytes + self._visited_bytes
+        return self._earlier_bytes + self._earlier_visited_bytes + current
 
     @property
     def is_exhausted(self) -> bool:

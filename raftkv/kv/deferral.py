@@ -7,8 +7,9 @@ submits it again under a new number (`router.replicated.resubmission`).
 
 * **Order.** After a session's command is deferred, so are all its later ones, until a session batch arrives whose floor
   shows that the node has seen every deferral (`SessionChanges.must_defer`).
-* **Progress.** Each session may add a small share to a full entry, so its first command runs. From version 10 that
-  ends once the entry has handled `MAX_SHARED_BYTES`, or its memory would grow with the number of nodes.
+* **Progress.** Each session may add a small share to a full entry, so its first command runs.
+* **Memory.** From version 10, an entry whose commands have handled `ENTRY_BYTES` takes no more, not even from a share.
+  The leader puts each node's commands first in turn.
 * **Replies.** From version 10, a command is also deferred once its node has yet to acknowledge a certain size of replies
   (`kv.sessions.Limits`). So a node never gets more than that and one reply, before it can hold back its further writes.
 * Unconditional writes are deferred only to keep the order, never for load. They cost little beyond their size, and
@@ -22,6 +23,7 @@ Version 1 entries defer nothing.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from typing import Final
 
@@ -34,8 +36,8 @@ from raftkv.kv.replies import Failure, Reply
 ENTRY_LOAD: Final = 300_000
 """The load, in steps, that fills an entry. A machine rule."""
 
-MAX_SHARED_BYTES: Final = 128 << 20
-"""The bytes that an entry may have visited, rewritten or returned, and still give each session its share."""
+ENTRY_BYTES: Final = 16 << 20
+"""The bytes visited, rewritten or returned that end an entry. Writing its rows takes three times their memory."""
 
 _SHARES: Final = 16
 """A session's share of a full entry is this fraction of it."""
@@ -75,17 +77,26 @@ class EntryCapacity:
         self._session = b""
         self._start = 0
         """The entry's load, less what the current session has added."""
+        self._end_bytes = 0
+        """The entry's `Budget.handled_bytes` at which it ends; 0 before its first command."""
 
     def switch_to(self, session: bytes) -> None:
         """Charge the following commands to `session`."""
         load = self._changes.load
+        if not self._end_bytes:  # the cleanup before the commands must not keep them all out
+            is_bounded = self._changes.rules.bounds_memory
+            self._end_bytes = self._changes.budget.handled_bytes + ENTRY_BYTES if is_bounded else sys.maxsize
         self._used[self._session] = load - self._start
         self._session = session
         self._start = load - self._used.get(session, 0)
 
+    @property
+    def _has_ended(self) -> bool:
+        return self._changes.budget.handled_bytes >= self._end_bytes
+
     def free_rows(self) -> int:
         """Return a number of changed rows below which `admits` is true, as long as the budget is not charged."""
-        if self._on_command is not None or self._full_load is None:
+        if self._on_command is not None or self._full_load is None or self._has_ended:
             return 0
         return (self._full_load - self._changes.budget.load) // LOAD_PER_ROW
 
@@ -95,8 +106,7 @@ class EntryCapacity:
             self._on_command()
         if self._full_load is None:
             return True
-        changes = self._changes
-        if (load := changes.load) < self._full_load or is_unconditional(command):
-            return True
-        has_shares = not changes.rules.bounds_memory or changes.budget.handled_bytes <= MAX_SHARED_BYTES
-        return has_shares and load - self._start <= self._full_load // _SHARES
+        if self._has_ended:
+            return is_unconditional(command)
+        load = self._changes.load
+        return load < self._full_load or load - self._start <= self._full_load // _SHARES or is_unconditional(command)

@@ -746,7 +746,8 @@ class KvMachine:
             and before.configuration is not None
         ):
             changes.rows[FOUNDING_ROW] = founding_id(before.configuration, index, term, clock_ms)
-        many = ROW_STEPS * len(changes.rows) > self._steps_per_slice or entry.command_bytes > _LARGE_ENTRY_BYTES
+        size = entry.command_bytes + changes.budget.handled_bytes
+        many = ROW_STEPS * len(changes.rows) > self._steps_per_slice or size > _LARGE_ENTRY_BYTES
         if many:  # preparing a large write gets its own slice
             yield ApplyPhase.COMPUTE
         if changes.rank_moves:

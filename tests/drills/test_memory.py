@@ -106,7 +106,7 @@ def fill(client):
         client.sadd("set", part[: MIB // 2])
         client.zadd("zset", {part: number})
         client.xadd("stream", {"field": part})
-    for _ in range(CAP_BYTES // (10 * MIB)):
+    for _ in range(8):  # more than a tenth of the cap
         client.rpush("huge", *[bytes(MIB)] * 10)
 
 

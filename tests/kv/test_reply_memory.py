@@ -14,7 +14,6 @@ from raftkv.kv.deferral import DEFERRED
 from raftkv.kv.local_state import LocalState
 from raftkv.kv.replies import OK, Failure, Named, Pairs, SetReply, Simple, data_bytes, encode_replies
 from raftkv.kv.sessions import DROPPED, FORGOTTEN, LIMITS
-from raftkv.kv.state_machine import KvMachine
 from tests.kv.driver import SESSION, Driver, arguments, group, rows_of
 from tests.scale import scaled
 
@@ -101,12 +100,19 @@ def test_a_session_batch_ends_at_the_limit_but_not_before_an_unconditional_write
 
 
 @pytest.mark.parametrize(("version", "applied"), [(9, 6), (10, 2)])
-def test_an_entry_that_has_handled_much_data_gives_no_session_a_share(monkeypatch, version, applied):
-    monkeypatch.setattr(deferral, "MAX_SHARED_BYTES", 3 * MIB)
+@pytest.mark.parametrize("key", ["long", "list"])
+def test_an_entry_that_has_handled_much_data_takes_no_further_command(monkeypatch, key, version, applied):
     driver = filled(version)
-    driver.machine = KvMachine(driver.store, entry_load=100)
-    results = driver.groups(*[group(bytes([number]) * 16, 1, [f"COPY long {number}"]) for number in range(6)])
+    driver.write([b"RPUSH", b"list", LONG])
+    monkeypatch.setattr(deferral, "ENTRY_BYTES", 3 * MIB)
+    results = driver.groups(*[group(bytes([number]) * 16, 1, [f"COPY {key} {number}"]) for number in range(6)])
     assert [each.replies for each in results] == [[1]] * applied + [[DEFERRED]] * (6 - applied)
+
+
+def test_a_plain_set_lets_no_other_command_into_an_entry_that_has_ended(monkeypatch):
+    driver = filled(10)
+    monkeypatch.setattr(deferral, "ENTRY_BYTES", MIB)
+    assert driver.write("COPY long copy", "SET a b", "INCR n") == [1, OK, DEFERRED]
 
 
 _FLAT = (

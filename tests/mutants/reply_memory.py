@@ -3,6 +3,9 @@
 import sys
 from functools import partial
 
+import pytest
+
+from raftkv.kv.deferral import EntryCapacity
 from raftkv.kv.kept_replies import KeptReplies
 from raftkv.kv.sessions import DROPPED, SessionChanges
 from raftkv.router.replicated.session import WriteSession
@@ -36,6 +39,17 @@ def a_reply_is_dropped_before_it_is_stored(patch):
 def the_log_does_not_limit_unacknowledged_replies(patch):
     """All writes in the log are applied, whatever their node has received."""
     patch.setattr(SessionChanges, "reply_room", lambda changes, batch: sys.maxsize)
+
+
+def _check_the_end_of_an_entry():
+    with pytest.MonkeyPatch.context() as patch:
+        kv.test_a_plain_set_lets_no_other_command_into_an_entry_that_has_ended(patch)
+
+
+@plant("reply-memory", by=Checks((_check_the_end_of_an_entry,)))
+def an_entry_takes_any_amount_of_data(patch):
+    """Only the load fills an entry."""
+    patch.setattr(EntryCapacity, "_has_ended", False)
 
 
 @plant(

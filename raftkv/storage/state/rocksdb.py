@@ -176,6 +176,7 @@ class RocksStore:
         self._sorted_tombstones = 0
         """The range tombstones since the last flush, and how many times reads have had to sort one."""
         self._size_bytes = 0
+        self._memtables_bytes = settings.memtables * settings.memtable_bytes
         self._reclaimer = Reclaimer(
             self._database, self.scan, self.size_bytes, self._free_bytes, self._erase_key_names, settings.quota_bytes
         )
@@ -229,6 +230,10 @@ class RocksStore:
         self._write(_batch(writes.items(), clear), writes, clear)
 
     def prepare(self, writes: Writes, clear: Ranges = ()) -> Callable[[], None]:
+        # RocksDB stalls by the number of memtables, and one batch may be many times the size of a memtable.
+        with contextlib.suppress(StorageError, Busy, rocksdict.DbClosedError, RuntimeError):  # the write reports those
+            if (self._database.property_int_value("rocksdb.cur-size-all-mem-tables") or 0) > self._memtables_bytes:
+                self.flush()
         # Sorted rows are written 10 times faster, which matters because the write holds the GIL.
         keys = list(sorted_in_runs(writes))
         return partial(self._write, _batch(zip(keys, map(writes.__getitem__, keys), strict=True), clear), writes, clear)

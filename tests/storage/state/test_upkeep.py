@@ -153,3 +153,14 @@ def test_shrinking_a_row_makes_room(store, monkeypatch):
         store.write({SPACES[0].values + b"key": os.urandom(size)})
         settle(store, urgent=True)
     assert store.size_bytes() < QUOTA // 4
+
+
+def test_large_batches_do_not_pile_up_in_memtables(tmp_path):
+    """RocksDB itself would accept one such batch for each memtable."""
+    batch_bytes = 4 << 20
+    store = RocksStore(tmp_path / "store", StoreSettings(memtable_bytes=64 << 10, memtables=6))
+    with closing(store):
+        for number in range(6):
+            write = store.prepare({b"%d" % number: os.urandom(batch_bytes)})
+            assert store._database.property_int_value("rocksdb.cur-size-all-mem-tables") < batch_bytes
+            write()
