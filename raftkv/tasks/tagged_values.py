@@ -15,7 +15,7 @@ from time import monotonic
 from typing import Any, Final
 from weakref import WeakSet
 
-from msgspec.msgpack import Decoder, Ext
+from msgspec import msgpack
 
 from raftkv.client.command import AnyCommand, about_node
 from raftkv.client.protocol import hello_field
@@ -44,18 +44,18 @@ def encode(split: object, converted: list[Leaf]) -> bytes:
 
 def decode(data: bytes, kind: Any = Any, dec_hook: Any = None) -> tuple[Any, str]:
     """Return the value and the problem. Raise `ValueError` if they are malformed, or a typed place of `kind` has a tag."""
-    return Decoder(tuple[kind, str], dec_hook=dec_hook, ext_hook=_untagged).decode(data[1:])
+    return msgpack.Decoder(tuple[kind, str], dec_hook=dec_hook, ext_hook=_untagged).decode(data[1:])
 
 
 def _tagged(leaf: Leaf) -> object:
     part = leaf.part
     if isinstance(part, datetime) and (offset := part.utcoffset()):  # as in `datetimes`, it keeps just the offset
-        return Ext(_EXTENSION, tagged_json.encode(part.replace(tzinfo=timezone(offset))))
-    return Ext(_EXTENSION, tagged_json.encode(part)) if leaf.form and not isinstance(part, Enum) else part
+        return msgpack.Ext(_EXTENSION, tagged_json.encode(part.replace(tzinfo=timezone(offset))))
+    return msgpack.Ext(_EXTENSION, tagged_json.encode(part)) if leaf.form and not isinstance(part, Enum) else part
 
 
 def _untagged(code: int, data: memoryview) -> object:
-    return tagged_json.decode(bytes(data)) if code == _EXTENSION else Ext(code, bytes(data))
+    return tagged_json.decode(bytes(data)) if code == _EXTENSION else msgpack.Ext(code, bytes(data))
 
 
 def check_version(hello: Any) -> None:
