@@ -23,7 +23,6 @@ Version 1 entries defer nothing.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from typing import Final
 
@@ -32,6 +31,7 @@ from raftkv.kv.commands.in_database import WriteIn
 from raftkv.kv.commands.strings import Set, SetFor, SetMany, SetWith
 from raftkv.kv.keyspace import LOAD_PER_ROW, Changes
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.size_limits import UNLIMITED_BYTES
 
 ENTRY_LOAD: Final = 300_000
 """The load, in steps, that fills an entry. A machine rule."""
@@ -85,7 +85,7 @@ class EntryCapacity:
         load = self._changes.load
         if not self._end_bytes:  # the cleanup before the commands must not keep them all out
             is_bounded = self._changes.rules.bounds_memory
-            self._end_bytes = self._changes.budget.handled_bytes + ENTRY_BYTES if is_bounded else sys.maxsize
+            self._end_bytes = self._changes.budget.handled_bytes + ENTRY_BYTES if is_bounded else UNLIMITED_BYTES
         self._used[self._session] = load - self._start
         self._session = session
         self._start = load - self._used.get(session, 0)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import sys
-
 from msgspec import Struct
 
 from raftkv.kv.access_log import Access, Authors
 from raftkv.kv.kept_replies import ReplyRoom
+from raftkv.kv.size_limits import UNLIMITED_BYTES
 
 
 class LocalState(Struct):
@@ -35,4 +34,4 @@ class LocalState(Struct):
     last_flushed: bool = False
     authors: Authors = {}
     reply_room: ReplyRoom = lambda session: 0
-    max_read_bytes: int = sys.maxsize
+    max_read_bytes: int = UNLIMITED_BYTES

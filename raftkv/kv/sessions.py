@@ -24,7 +24,6 @@ This module only counts commands; it never decodes them.
 from __future__ import annotations
 
 import struct
-import sys
 from collections import OrderedDict
 from collections.abc import Iterator
 from functools import cached_property
@@ -37,6 +36,7 @@ from raftkv.errors import ProtocolError, StateDamaged
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.encoding import NODE_SESSIONS, SessionRows, replies_key, session_key
 from raftkv.kv.replies import OK, Failure, Reply, data_bytes, decode_replies, encode_replies
+from raftkv.kv.size_limits import UNLIMITED_BYTES
 from raftkv.kv.store import Rows, Writes
 
 SESSION_BYTES: Final = 16
@@ -209,7 +209,7 @@ class SessionChanges(Struct, dict=True):
     def reply_room(self, batch: SessionBatch) -> int:
         """Return the `data_bytes` of new replies to `batch` at which its further commands are deferred."""
         if not self._limits_replies:
-            return sys.maxsize
+            return UNLIMITED_BYTES
         room = self._sessions.limits.unacknowledged_bytes
         if (session := self._find(batch.session)) is not None:
             floor = max(session.floor, batch.floor)

@@ -10,6 +10,9 @@ from typing import Final
 
 from msgspec import Struct
 
+UNLIMITED_BYTES: Final = 1 << 62
+"""Stands for no limit on a size."""
+
 MAX_ARGUMENTS: Final = 1 << 20
 """The most arguments in one request, including the command's name."""
 
