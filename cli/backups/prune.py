@@ -11,7 +11,6 @@ from raftkv_cli.backups.location import open_location
 from raftkv_cli.backups.options import confirm, key_option, read_passphrase
 from raftkv_cli.config.file import config_option
 from raftkv_cli.output import print_line
-from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.reporter import TerminalReporter
 
 
@@ -41,6 +40,6 @@ def prune(source: str, log: str | None, backup_key_file: Path | None, yes: bool)
             print_line(f"  {one.name} ({localized(plan.catalog.described(one))})")
     if not yes:
         confirm("Delete?")
-    with interrupt_on_sigterm(), reporter.progress("verifying") as progress:
+    with reporter.progress("verifying") as progress:
         plan.commit(reporter.warn, progress)
     print_line(f"pruned {plan.catalog.location}")

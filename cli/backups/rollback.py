@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,7 +21,6 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.hints import shell_word
 from raftkv_cli.output import print_line
-from raftkv_cli.progress import interrupt_on_sigterm
 from raftkv_cli.reporter import TerminalReporter
 
 if TYPE_CHECKING:
@@ -53,6 +53,8 @@ def rollback(
     from raftkv.admin.backups.export import is_destination
     from raftkv.admin.backups.rollback import Rollback
     from raftkv.backup.restore import SMALL_STORE, temporary_store
+    from raftkv.continuous.rereading import choosing_again
+    from raftkv.continuous.selection import fixed_moment
 
     reporter = TerminalReporter()
     location, passphrase = open_location(source, "SRC", reporter.warn), read_passphrase(backup_key_file)
@@ -63,9 +65,16 @@ def rollback(
             "To go back to a single backup, use `raftkv backup restore`"
         )
     _check_owner(location)
-    with interrupt_on_sigterm(), temporary_store(SMALL_STORE) as store:
-        with reporter.progress("reading") as progress:
-            plan = Rollback(location, passphrase, store, at, log, reporter.warn, progress)
+    moment = fixed_moment(at)
+    with ExitStack() as stores:
+
+        def load() -> Rollback:
+            stores.close()
+            store = stores.enter_context(temporary_store(SMALL_STORE))
+            with reporter.progress("reading") as progress:
+                return Rollback(location, passphrase, store, moment, log, reporter.warn, progress)
+
+        plan = choosing_again(load)
         _print_plan(plan, new_key_file or backup_key_file)
         if not yes:
             confirm("Roll back?")

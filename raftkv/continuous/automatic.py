@@ -41,8 +41,10 @@ def find_newest(
     """Return the newest state in `location`, or None if it holds no backup. Blocks, and raises `BackupError`."""
     location = existing(location) if earlier is None else earlier.location
     catalog = Catalog(location, passphrase, earlier=earlier)
-    is_unused = all(log.is_empty() and not (log.ancestors or log.archived) for log in catalog.logs.values())
+    with catalog.reading():
+        is_unused = all(log.is_empty() and not (log.ancestors or log.archived) for log in catalog.logs.values())
     if is_unused and not catalog.unreadable:
+        catalog.check_none_missed()
         if (other := _find_other_backup(location, 2, catalog.incomplete)) is not None:
             raise BackupError(
                 f"{other} is a backup, but not a complete scheduled one in backup_to itself; correct backup_to, restore "

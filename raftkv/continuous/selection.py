@@ -46,7 +46,7 @@ class Selection:
             return [Replay(self.catalog, self.logs[0], self.moment, self.warn)]
         replays = []
         for log in self.logs:
-            with naming_group(log):
+            with self.catalog.reading(), naming_group(log):
                 replays.append(Replay(self.catalog, log, self.moment, self.warn))
         return replays
 
@@ -56,6 +56,11 @@ class Selection:
         return [
             with_slots(one, self.kept_slots[log.name]) if log.name in self.kept_slots else one for log, one in pairs
         ]
+
+
+def fixed_moment(at: Moment | None) -> Moment | None:
+    """Return the moment that `at` means now, so that an age does not move when a reader chooses again."""
+    return absolute(at) if isinstance(at, Time) else at
 
 
 def select(
@@ -72,7 +77,14 @@ def select(
         name: take only this log.
         reads_data: False if the passphrase is missing. The groups are then those of the last full backups.
     """
-    moment = absolute(at) if isinstance(at, Time) else at
+    catalog.check_none_missed()
+    with catalog.reading():
+        return _select(catalog, fixed_moment(at), name, warn, reads_data=reads_data)
+
+
+def _select(
+    catalog: Catalog, moment: Moment | None, name: str | None, warn: Callable[[str], None], *, reads_data: bool
+) -> Selection:
     logs, kept_slots = catalog.choose(name), dict[str, range]()
     if name is None and (source := logs[0].source) and (moved := why_moved(catalog.location, source.cluster_name)):
         advice = "Give that location to `raftkv backup restore`. To give those writes up, give it this one with"

@@ -11,6 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol
 
 from msgspec.structs import replace
@@ -25,12 +26,13 @@ from raftkv.continuous.claims import check_claim, check_not_replaced, claim_abov
 from raftkv.continuous.header import Ancestor, Header
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay
+from raftkv.continuous.rereading import choosing_again
 from raftkv.continuous.successor import find_successor
 from raftkv.errors import BackupError, Fenced
 from raftkv.kv.store import Rows, Store
 
 ATTEMPTS: Final = 3
-"""The predecessor's retention can delete what an attempt is reading."""
+"""The predecessor can change the location while an attempt is reading it. Its deletions do not count against these."""
 _SEARCH_EVERY_S: Final = 0.5
 
 
@@ -97,13 +99,14 @@ class Takeover:
             check_running: raises if the start was abandoned. It must then fence no node.
         """
         self._check_running = check_running
+        attempt = partial(self._attempt, build)
         for _ in range(ATTEMPTS - 1):
             try:
-                return self._attempt(build)
+                return choosing_again(attempt)
             except BackupError as error:
                 if isinstance(error, Fenced) or self._is_publishing:  # two logs must not have one claim
                     raise
-        return self._attempt(build)
+        return choosing_again(attempt)
 
     def wait_for_successor(self, limit_s: float) -> None:
         """After `run` has raised `Fenced`, wait until the other instance serves. Two starts could fence each other for ever."""

@@ -117,6 +117,8 @@ class Directory:
         self._bucket.files[self._prefix + name] = data
         self._bucket.on_write(self._prefix + name)
 
+    overwrite = put
+
     def read(self, name):
         return io.BytesIO(self.get(name))
 

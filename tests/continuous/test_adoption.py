@@ -1,5 +1,7 @@
 """A recovered or manually restored cluster continues its backup in the same location."""
 
+from unittest import mock
+
 import pytest
 
 from raftkv.admin.backups.pruning import Pruning
@@ -131,6 +133,22 @@ def test_prune_settles_a_fork_only_for_a_named_log():
         Pruning(first.bucket.root, None)
     Pruning(first.bucket.root, None, rival.log).commit()
     assert (first.bucket.restored(), first.fork()) == (first.state, "")
+
+
+def test_an_interrupted_prune_makes_no_older_backup_the_newest():
+    first = scheduled(founded())
+    second = scheduled(next_epoch_of(first))
+    second.write()
+    scheduled(second)
+    delete = type(first.bucket.root).delete
+
+    def delete_and_die(directory, name):
+        delete(directory, name)
+        raise Killed
+
+    with mock.patch.object(type(first.bucket.root), "delete", delete_and_die), pytest.raises(Killed):
+        Pruning(first.bucket.root, None, second.log).commit()
+    assert first.bucket.restored() == second.state
 
 
 def test_prune_keeps_the_only_log():

@@ -71,10 +71,10 @@ def test_scheduled_backups_are_enough(tmp_path, backups):
 
 
 def test_a_start_that_times_out_names_the_restore(tmp_path, backups, monkeypatch):
-    async def find(restore):
+    async def hang(restore):
         await restore._stop.wait()
 
-    monkeypatch.setattr(empty_directory.AutomaticRestore, "find", find)
+    monkeypatch.setattr(empty_directory.AutomaticRestore, "restore", hang)
     with pytest.raises(Unavailable, match="still restoring"):
         count_run(tmp_path / "data", backups, timeout=3)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import tempfile
 from contextlib import ExitStack
+from functools import partial
 
 from raftkv.admin.reporter import Reporter
 from raftkv.admin.sharding.backups import group_backups
@@ -18,7 +19,8 @@ from raftkv.backup.manifest import MANIFEST_FILE, Source
 from raftkv.backup.pages import pages_of
 from raftkv.backup.restore import SMALL_STORE, Restorable, temporary_store
 from raftkv.continuous.catalog import Catalog, short_id
-from raftkv.continuous.selection import select
+from raftkv.continuous.rereading import choosing_again
+from raftkv.continuous.selection import Selection, fixed_moment, select
 from raftkv.errors import BackupError
 from raftkv.history.protocol import Moment
 
@@ -40,9 +42,7 @@ class BackupCopy:
     def read(self, location: Location, passphrase: bytes | None, at: Moment | None, log: str | None) -> None:
         """Copy the moment `at` of any kind of backup, or its last. Raises `BackupError`."""
         if is_destination(names := list_source(location)):
-            selection = select(Catalog(location, passphrase), at, log, self._reporter.warn)
-            for chosen, replay in zip(selection.logs, selection.replays(), strict=True):
-                self._add(replay, selection.kept_slots.get(chosen.name))
+            selection = choosing_again(partial(self._read_logs, location, passphrase, fixed_moment(at), log))
             maps = selection.maps(self.sources) if log is None else []
         else:
             groups = group_backups(location, names)
@@ -58,6 +58,13 @@ class BackupCopy:
             raise BackupError(
                 f"{location} lacks group {missing}; to export a single group, give its directory or --log"
             )
+
+    def _read_logs(self, location: Location, passphrase: bytes | None, at: Moment | None, log: str | None) -> Selection:
+        self.snapshots, self.sources = [], []
+        selection = select(Catalog(location, passphrase), at, log, self._reporter.warn)
+        for chosen, replay in zip(selection.logs, selection.replays(), strict=True):
+            self._add(replay, selection.kept_slots.get(chosen.name))
+        return selection
 
     def _add(self, backup: Restorable, slots: range | None = None) -> None:
         snapshot = Snapshot(self._spools.enter_context(tempfile.TemporaryFile()), slots)  # noqa: SIM115

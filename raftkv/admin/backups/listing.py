@@ -23,6 +23,7 @@ from raftkv.continuous.header import LOG_NAME
 from raftkv.continuous.log import Log
 from raftkv.continuous.pieces import OtherKey
 from raftkv.continuous.replay import Replay
+from raftkv.continuous.rereading import Pruned, choosing_again
 from raftkv.continuous.selection import select
 from raftkv.errors import BackupError
 
@@ -89,8 +90,14 @@ def list_backups(location: Location, passphrase: bytes | None, progress: Progres
     """Describe `location`. Raises `BackupError` if it cannot be listed, or holds no backup."""
     if (manifest := find_manifest(location)) is not None:
         return Listing(str(location), other_backups=[_full_backup(".", manifest)])
-    catalog = Catalog(location, passphrase)
-    listing = Listing(str(location), _listed_logs(catalog, progress))
+    return choosing_again(lambda: _list_destination(Catalog(location, passphrase), passphrase, progress))
+
+
+def _list_destination(catalog: Catalog, passphrase: bytes | None, progress: Progress) -> Listing:
+    location = catalog.location
+    catalog.check_none_missed()
+    with catalog.reading():
+        listing = Listing(str(location), _listed_logs(catalog, progress))
     listing.warnings += [error for name, error in catalog.unreadable.items() if name not in catalog.archived]
     listing.warnings += [f"{location.child(name)} {_INCOMPLETE}" for name in catalog.incomplete]
     known = {*catalog.logs, *catalog.manifests, *catalog.unreadable, *catalog.incomplete}
@@ -99,7 +106,10 @@ def list_backups(location: Location, passphrase: bytes | None, progress: Progres
             listing.other_backups += _search(location.child(name), name, listing.warnings.append)
     if listing.logs:
         try:
-            _add_restore(catalog, listing, has_key=passphrase is not None)
+            with catalog.reading():
+                _add_restore(catalog, listing, has_key=passphrase is not None)
+        except Pruned:
+            raise
         except BackupError as error:
             listing.restore_error = str(error)
     elif not listing.other_backups:

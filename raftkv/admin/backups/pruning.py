@@ -4,19 +4,23 @@ Invariants:
 
 - A log is deleted only after the state that remains of its group has been replayed.
 - A log that has grown since it was chosen is not deleted, because its cluster still runs.
-- Ancestors go before their heirs, so that an interruption makes no old log the newest.
+- Ancestors go before their heirs, and a log's old files before its new ones. So after an interruption, a restore takes
+  the state from before or that from afterwards, or it refuses.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
+from raftkv.admin.effects import note_change
 from raftkv.backup.archive import Progress, no_progress
 from raftkv.backup.location import Location, no_warning
 from raftkv.continuous.catalog import read_whole
 from raftkv.continuous.groups import is_undone
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay
+from raftkv.continuous.rereading import choosing_again
 from raftkv.continuous.retention import delete_whole_log
 from raftkv.errors import BackupError
 
@@ -46,14 +50,21 @@ class Pruning:
         """Verify what remains, and delete the logs."""
         for log in self.kept:
             try:
-                Replay(self.catalog, log, None, warn).verify(progress)
+                choosing_again(partial(_verify, log, warn, progress))
             except BackupError as error:
                 raise BackupError(f"nothing was deleted, because {log.name} cannot be restored: {error}") from error
         for log in self.doomed:
             current = read_whole(log.root, log.passphrase)
             if current.log(log.name).has_grown_since(self._reach[log.name]):
                 raise BackupError(f"a cluster still writes to {log.name}; stop it, and repeat this command")
+            note_change()
             delete_whole_log(current, current.log(log.name))
+
+
+def _verify(log: Log, warn: Callable[[str], None], progress: Progress) -> None:
+    """Its cluster may be running, and the operator may have taken long to confirm."""
+    catalog = read_whole(log.root, log.passphrase)
+    Replay(catalog, catalog.log(log.name), None, warn).verify(progress)
 
 
 def _age(log: Log) -> tuple[int, int]:

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 from raftkv.backup.hashes import normal_forms
 from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, reported
 from raftkv.backup.manifest import MANIFEST_FILE, Source
+from raftkv.backup.moved import why_moved
 from raftkv.backup.redaction import redacted
 from raftkv.backup.stored_location import resolve, stored_form
 from raftkv.backup.urls import is_sftp
@@ -16,6 +17,7 @@ from raftkv.codec.recovery import BackupChoice, Holding, Reach
 from raftkv.continuous.catalog import Catalog
 from raftkv.continuous.log import Log
 from raftkv.continuous.replay import Replay
+from raftkv.continuous.rereading import choosing_again
 from raftkv.continuous.selection import select
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.history.protocol import Moment, Place, Time
@@ -59,13 +61,27 @@ def open_backup(
         disconnect(location)
 
 
+def read_holding(
+    settings: NodeSettings, choice: BackupChoice, warn: Callable[[str], None], is_stopping: Callable[[], bool]
+) -> Holding | None:
+    """Return what a restore of `choice` would hold. The rest is as in `open_backup`."""
+
+    def attempt() -> Holding | None:
+        with open_backup(settings, choice, warn, is_stopping) as replay:
+            return None if replay is None else backup_holding(replay)
+
+    return choosing_again(attempt)
+
+
 def _find(location: Location, key: bytes | None, choice: BackupChoice, warn: Callable[[str], None]) -> Replay | None:
     with reported(location := existing(location), "list"):
         if MANIFEST_FILE in location.names():
             raise BackupError(f"{location} is a single backup; restore it on a node's machine with --data-dir")
     catalog = Catalog(location, key)
-    if not catalog.unreadable and all(log.is_empty() and not log.archived for log in catalog.logs.values()):
-        return None
+    with catalog.reading():
+        if not catalog.unreadable and all(log.is_empty() and not log.archived for log in catalog.logs.values()):
+            catalog.check_none_missed()
+            return None
     moment: Moment | None = None if choice.at_ms is None else Time(choice.at_ms)
     selection = select(catalog, moment if choice.at_place is None else Place(*choice.at_place), choice.log, warn)
     if not choice.group and len(selection.logs) > 1:
@@ -80,7 +96,8 @@ def backup_holding(replay: Replay) -> Holding:
     source, plan = replay.source, replay.plan
     term, until_ms = source.term, source.created_ms
     for piece in reversed(plan.pieces):  # for a moment between two pieces, the last one only confirms the end
-        content = replay.log.read(piece)
+        with replay.catalog.reading():
+            content = replay.log.read(piece)
         if records := [record for record in content.records if record.index <= plan.place.index]:
             term, until_ms = records[-1].term, max(records[-1].clock_ms + content.offset_ms, 0)
             break
@@ -96,7 +113,20 @@ def backup_holding(replay: Replay) -> Holding:
 
 def log_ahead_of(location: Location, survivor: SurvivorData) -> Log | None:
     """Return a log with writes that the loaded `survivor` lacks. It needs no passphrase. Raises `BackupError`."""
-    catalog, own = Catalog(existing(location), None), survivor.source
+
+    def attempt() -> Log | None:
+        catalog = Catalog(existing(location), None)
+        catalog.check_none_missed()
+        with catalog.reading():
+            return _log_ahead_of(catalog, survivor)
+
+    return choosing_again(attempt)
+
+
+def _log_ahead_of(catalog: Catalog, survivor: SurvivorData) -> Log | None:
+    own = survivor.source
+    if moved := why_moved(catalog.location, own.cluster_name):  # the survivor may not have heard of it
+        raise BackupError(moved)
     for name in catalog.unanswered:
         raise BackupError(catalog.unreadable[name])
     for log in catalog.logs.values():

@@ -19,6 +19,7 @@ from raftkv.backup.manifest import Source
 from raftkv.backup.restore import Finish, Succession, Target, build
 from raftkv.codec.recovery import Plan, Recovery
 from raftkv.continuous.replay import Replay, record_descent
+from raftkv.continuous.rereading import choosing_again
 from raftkv.errors import BackupError, InvalidRequest, StorageError
 from raftkv.events import EventLogger
 from raftkv.raft.types import Configuration
@@ -76,7 +77,18 @@ def build_online(
         InvalidRequest: the source shows what the operator could not know, and would have had to refuse.
         BackupError, StorageError: the source cannot be read, or the disk failed.
     """
+    return choosing_again(partial(_build_online, settings, disk, recovery, plan, events, progress, is_stopping))
 
+
+def _build_online(
+    settings: NodeSettings,
+    disk: OsDisk,
+    recovery: Recovery,
+    plan: Plan,
+    events: EventLogger,
+    progress: Progress,
+    is_stopping: Callable[[], bool],
+) -> tuple[Recovery, Source]:
     def warn(reason: str) -> None:
         events.warning("restore_warning", reason=reason)
 

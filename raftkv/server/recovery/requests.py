@@ -204,11 +204,11 @@ class RecoveryRequests:
         is_abandoned, warnings = False, list[str]()
 
         def read() -> BackupEnd:
-            from raftkv.server.recovery.backups import backup_holding, open_backup
+            from raftkv.server.recovery.backups import read_holding
 
             try:
-                with open_backup(self._settings, request.choice, warnings.append, lambda: is_abandoned) as replay:
-                    return BackupEnd(None if replay is None else backup_holding(replay), tuple(warnings))
+                holding = read_holding(self._settings, request.choice, warnings.append, lambda: is_abandoned)
+                return BackupEnd(holding, tuple(dict.fromkeys(warnings)))
             except OSError as error:
                 raise BackupError(f"cannot read the backup: {error}") from error
 

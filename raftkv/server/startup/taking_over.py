@@ -74,10 +74,4 @@ class ReplacingRestore(AutomaticRestore):
         return takeover.source if has_state else None, takeover.claim
 
     def _restore_unclaimed(self, earlier: EarlierData) -> tuple[Source | None, str]:
-        replay = self._find()
-        earlier.check_covered_by(replay)
-        if replay is None:
-            return None, ""
-        self._log_start(replay)
-        self._build(replay, partial(self._publish, replay))
-        return replay.source, ""
+        return self._build_newest(earlier.check_covered_by), ""
