@@ -57,7 +57,7 @@ def check(ctx: click.Context, /, **given: object) -> None:
     with its owner and its files, and the addresses. Changes nothing. Exits with 1 if there is a problem.
 
     A port that is in use is only a warning, because the node itself may be running. So is an address of another
-    machine in a settings file, unless the node has run here.
+    machine in a settings file, unless the node has run here, and an edit that a value of `raftkv config set` overrides.
     """
     for variable, suggestion in unknown_variables(ctx):
         print_line(
@@ -72,7 +72,18 @@ def check(ctx: click.Context, /, **given: object) -> None:
         sys.exit(1)
     for warning in filter(None, [ignored_password(ctx), *warnings]):
         print_line(f"warning: {warning}")
+    _print_overrides(settings)
     print_line(_summary(settings))
+
+
+def _print_overrides(settings: NodeSettings) -> None:
+    from raftkv.server.overrides import noted_overrides
+    from raftkv.server.startup.preflight import is_member
+    from raftkv.storage.disk import OsDisk
+
+    if settings.data_dir is not None and is_member(settings.name, settings.data_dir):
+        for one in noted_overrides(settings, OsDisk(settings.data_dir)):
+            print_line(f"warning: {one}; {one.advice}" if one.is_edited else f"note: {one}")
 
 
 def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[str]:

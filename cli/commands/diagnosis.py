@@ -68,8 +68,9 @@ def doctor(admin: Admin, timeout: float, strict: bool, as_json: bool) -> None:
     are in use, certificates, scheduled backups and the history. In a sharded cluster it checks every group, and that
     the groups reach each other, agree on their users and shared settings, and all have fresh backups if one has.
 
-    It warns of a voter whose backup_to or backup passphrase differs from the others'. It prints a note, which never
-    changes the exit code, if the cluster makes no backups, or if the user may not compare the passphrases.
+    It warns of a voter whose backup_to or backup passphrase differs from the others', and of an edited setting that a
+    value of `raftkv config set` overrides. It prints a note, which never changes the exit code, for any other overridden
+    setting, if the cluster makes no backups, or if the user may not compare the passphrases.
 
     It asks only the cluster's own nodes, at their client addresses. A port is open if its node
     reports that other machines can reach it without a password, a secret or TLS. Exits with 1 if it finds an error.
@@ -91,6 +92,8 @@ def doctor(admin: Admin, timeout: float, strict: bool, as_json: bool) -> None:
             _print_possible_loss(admin, timeout)
         for note in [_NO_BACKUPS] if diagnosis.lacks_backups else diagnosis.gaps:
             _print_note(note)
+        for note in diagnosis.overrides:
+            _print_note(note, "settings")
     sys.exit(int(any(strict or one.severity == "error" for findings in found.values() for one in findings)))
 
 
@@ -103,8 +106,8 @@ def _print(found: dict[str, list[Finding]]) -> None:
             print_paragraph(f"         next step: {finding.next_step}", indent=11)
 
 
-def _print_note(text: str) -> None:
-    print_paragraph(f"note     backups: {text}", indent=11)
+def _print_note(text: str, check: str = "backups") -> None:
+    print_paragraph(f"note     {check}: {text}", indent=11)
 
 
 def _print_possible_loss(admin: Admin, timeout_s: float) -> None:

@@ -9,6 +9,7 @@ Client protocol
     `group_messages` the messages between the groups of a sharded cluster
     `split_facts`    the JSON documents from which a split is judged
     `status`         the JSON document of RAFTKV.STATUS and the HTTP status page
+    `overrides`      the part of it that names the own settings which stored ones override
 
 Peer protocol
     `frames`         splits payloads into checksummed frames on a control and a bulk stream

@@ -10,6 +10,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from raftkv.codec.overrides import Override
+
 _ROLES_THAT_DO_NOT_COUNT: Final = ("unreachable", "not_admitted", "repairing", "restored")
 
 
@@ -150,6 +152,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
             setting.
         backup_fault: On the leader, why its backup settings need the operator.
         unfinished_recovery: What the recovery or restore that began its epoch still waits for.
+        overrides: Its own settings that a value of `raftkv config set` overrides, apart from unedited defaults.
     """
 
     name: str
@@ -188,6 +191,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     outgrown: str = ""
     backup_fault: str = ""
     unfinished_recovery: str = ""
+    overrides: list[Override] = []
 
 
 class Step(Struct, frozen=True):

@@ -5,6 +5,7 @@ Lifecycle:
 - `server`: `Server`, which opens, listens, runs, drains and closes.
 - `settings`: the settings that users give, and their validation.
 - `effective_settings`: combines them with those that the cluster has stored.
+- `overrides`: finds the own settings that therefore have no effect.
 - `settings_requests`: serves `raftkv config get`, `set` and `unset`.
 - `settings_file`: checks the keys and value types of a settings file.
 - `node_config`: translates those settings for the node's components.

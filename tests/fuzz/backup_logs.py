@@ -11,6 +11,7 @@ from raftkv.continuous import header
 from raftkv.continuous.pieces import ROOT, Content, Keys, Piece, PieceCodec, Point, framed, parse_name
 from raftkv.errors import BackupError
 from raftkv.history.spans import Record
+from raftkv.server.overrides import decode_note
 from tests.backup.samples import source_of
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
@@ -27,6 +28,7 @@ def _read(layer, data):
     elif layer == MOVED:
         moves = decode_moves(data) or {}
         expect(all(isinstance(to, str) for to in moves.values()), "a new location is not text")
+        expect(all(len(pair) == 2 for pair in decode_note(data).values.values()), "a noted setting is no pair")
     elif layer == HEADER:
         found = header.decode_header(wrap(header.MAGIC, header.FORMAT_VERSION, data))
         expect(found is None or header.decode_header(header.encode_header(found)) == found, "a header has changed")

@@ -23,11 +23,13 @@ class Diagnosis(Struct, frozen=True):
         findings: Those of each check that applies to the cluster.
         gaps: What the check of the backups could not compare. This is no fault of the cluster.
         lacks_backups: Nodes were examined, and none of them makes backups.
+        overrides: The nodes' own settings that stored ones override, and that have not been edited since.
     """
 
     findings: dict[str, list[Finding]]
     gaps: list[str] = []
     lacks_backups: bool = False
+    overrides: list[str] = []
 
 
 def examine(admin: Admin, timeout_s: float) -> Diagnosis:
@@ -38,7 +40,7 @@ def examine(admin: Admin, timeout_s: float) -> Diagnosis:
         return Diagnosis(_findings(str(error)))
     if groups := [] if survey.split else find_groups(admin, survey.status, timeout_s=timeout_s):
         return _examine_groups(groups, admin, timeout_s)
-    return Diagnosis(_findings(survey), _gaps([survey]), _lack_backups([survey]))
+    return Diagnosis(_findings(survey), _gaps([survey]), _lack_backups([survey]), _overrides([survey]))
 
 
 def _findings(survey: Survey | str) -> dict[str, list[Finding]]:
@@ -62,7 +64,7 @@ def _examine_groups(groups: list[FoundGroup], admin: Admin, timeout_s: float) ->
     answered = {name: survey for name, survey in surveys.items() if isinstance(survey, Survey)}
     for difference in differences_between(answered):
         found["backups"].append(Finding("warning", *difference))
-    return Diagnosis(found, _gaps(answered.values()), _lack_backups(answered.values()))
+    return Diagnosis(found, _gaps(answered.values()), _lack_backups(answered.values()), _overrides(answered.values()))
 
 
 def _gaps(surveys: Collection[Survey]) -> list[str]:
@@ -74,6 +76,15 @@ def _gaps(surveys: Collection[Survey]) -> list[str]:
     if private := [name for survey in surveys if backup_voters(survey) for name in _unasked_voters(survey)]:
         gaps.append(f"the settings were not compared on {', '.join(private)}, for lack of a client port")
     return gaps
+
+
+def _overrides(surveys: Collection[Survey]) -> list[str]:
+    nodes: dict[str, list[str]] = {}
+    for report in (report for survey in surveys for report in survey.reports.values()):
+        for one in report.overrides:
+            if not one.is_edited:
+                nodes.setdefault(str(one), []).append(report.name)
+    return [f"on {', '.join(names)}, {override}" for override, names in nodes.items()]
 
 
 def _unasked_voters(survey: Survey) -> list[str]:
