@@ -38,6 +38,11 @@ _timeout_option = click.option(
     metavar="SECONDS",
     help="How long to wait for a leader.",
 )
+_abandon_option = click.option(
+    "--abandon-old",
+    is_flag=True,
+    help="For backup_to, finish the move even if the old location cannot be marked. Never restore from it afterwards.",
+)
 
 
 class ClusterSettingRow(Struct, frozen=True):
@@ -106,25 +111,28 @@ def _rows(group: GroupSettings) -> Iterator[ClusterSettingRow]:
 @config_option
 @_peer_options
 @_timeout_option
-def set_command(name: str, value: str, timeout: float, **access: Any) -> None:
+@_abandon_option
+def set_command(name: str, value: str, timeout: float, abandon_old: bool, **access: Any) -> None:
     """Change a setting of a running cluster.
 
     The cluster stores the value, which overrides the nodes' own settings until `raftkv config unset`. No node restarts.
     NAME is backup_to, backup_key_file, backup_log_ms, backup_every_ms, backup_keep, quota_bytes, history_ms,
     remove_member_after_ms, min_voters or leader_moves_after_ms.
 
-    For backup_to, the command returns once the new location has a verified backup, and marks the old one as moved. For
-    backup_key_file, the cluster stores only a fingerprint: a node without that passphrase makes no backups.
+    For backup_to, the command returns once the new location has a verified backup, and the old one is marked as moved.
+    The cluster finishes that even if the command is interrupted. For backup_key_file, the cluster stores only a
+    fingerprint: a node without that passphrase makes no backups.
 
     \b
     Examples:
       raftkv config set backup_keep 48 --config prod/operator.toml
       raftkv config set backup_to s3://backups/new --config prod/operator.toml
     """
+    _check_abandon(name, abandon_old)
     editor = _editor(timeout, access)
     if name == "backup_to":
         location = _location(value)
-        asyncio.run(editor.set_location(location))
+        asyncio.run(editor.set_location(location, abandons_old=abandon_old))
         print_line(f"backup_to is {location}, which has a verified backup")
     elif name == "backup_key_file":
         from raftkv.backup.encryption import fingerprint
@@ -136,6 +144,11 @@ def set_command(name: str, value: str, timeout: float, **access: Any) -> None:
         number = click.types.convert_type(type_of(field)).convert(value, None, None)
         asyncio.run(editor.set_number(name, number))
         print_line(f"{name} is {number}")
+
+
+def _check_abandon(name: str, abandon_old: bool) -> None:
+    if abandon_old and name != "backup_to":
+        raise InvalidSettings("--abandon-old applies only to backup_to")
 
 
 def _location(value: str) -> str:
@@ -156,14 +169,16 @@ def _location(value: str) -> str:
 @config_option
 @_peer_options
 @_timeout_option
-def unset_command(name: str, timeout: float, **access: Any) -> None:
+@_abandon_option
+def unset_command(name: str, timeout: float, abandon_old: bool, **access: Any) -> None:
     """Go back to the nodes' own value of a setting.
 
     This undoes `raftkv config set`. For backup_to, the backup moves back as that command describes.
     """
+    _check_abandon(name, abandon_old)
     editor = _editor(timeout, access)
     if name == "backup_to":
-        asyncio.run(editor.set_location(""))
+        asyncio.run(editor.set_location("", abandons_old=abandon_old))
     elif name == "backup_key_file":
         asyncio.run(editor.set_fingerprint(b""))
     else:

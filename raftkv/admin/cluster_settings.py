@@ -1,11 +1,8 @@
 """Reads and changes the settings that a cluster stores, through the peer ports of all its groups.
 
-A change is checked by every voter that answers, and needs a majority of each group that can follow it. A change of the
-location then takes these steps, and repeating it finishes an interrupted one:
-
-1. Each group stores the new location, and remembers the old one.
-2. Each leader makes a full backup there. If that fails, the groups go back.
-3. Once all are verified, the old location gets the file `moved` (`backup.moved`), and the groups forget it.
+A change is checked by every voter that answers, and needs a majority of each group that can follow it. For a change of
+the location, the command records the move in each group, and then watches while the leaders complete it
+(`server.backup.move`). If the backup to the new location keeps failing, it asks them to go back.
 """
 
 from __future__ import annotations
@@ -14,10 +11,12 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from raftkv.admin.effects import changing, recording
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.reporter import Reporter
 from raftkv.codec.operator_requests import (
@@ -97,27 +96,25 @@ def _parsed(peers: Mapping[str, str]) -> dict[str, Address]:
 
 
 async def read_groups(ports: PeerPorts) -> list[GroupSettings]:
-    """Return the settings of each group. Raises `Unavailable` if one has no leader that answers, or `InvalidRequest`."""
+    """Return the settings of each group, the home group first. Raises `Unavailable` or `InvalidRequest`."""
     groups = [await _read_group(ports)]
     for group in groups:
         for name, members in group.report.groups.items():
             if all(known.report.group != name for known in groups):
                 groups.append(await _read_group(ports.at(_parsed(members)), name))
-    return groups
+    return sorted(groups, key=lambda group: group.report.group != HOME)
 
 
 class SettingsEditor:
     """Changes the stored settings. Each step may take `timeout_s`, apart from a running backup.
 
-    The methods raise `InvalidRequest` or `BackupError` if nothing was changed, and `Unavailable` or `Uncertain` if they
-    must be repeated.
+    The methods raise `RaftkvError`, and note each change in `admin.effects`.
     """
 
     def __init__(self, ports: PeerPorts, reporter: Reporter, timeout_s: float) -> None:
         self._ports = ports
         self._reporter = reporter
         self._timeout_s = timeout_s
-        self._has_changed = False
 
     async def read(self) -> list[GroupSettings]:
         """Like `read_groups`, but wait for the leaders."""
@@ -131,44 +128,48 @@ class SettingsEditor:
             numbers = {other: number for other, number in stored.numbers.items() if other != name}
             return replace(stored, numbers=numbers if value is None else numbers | {name: value})
 
-        await self._change(change)
-        if name.startswith("backup_") and value is not None and not any(map(_location_of, await self.read())):
+        groups = await self._check_all(change)
+        await self._store(change)
+        if name.startswith("backup_") and value is not None and not any(map(_location_of, groups)):
             self._reporter.warn(f"{name} takes effect once the cluster has a backup_to")
 
     async def set_fingerprint(self, fingerprint: bytes) -> None:
         """Demand the passphrase with `fingerprint`, or with an empty one, that of a majority of the voters."""
-        await self._change(lambda group: replace(group.report.stored, key_fingerprint=fingerprint))
 
-    async def set_location(self, location: str) -> None:
-        """Move the backup to `location`, which is in its stored form, or with an empty one, to the nodes' own."""
-        before = {group.report.group: group.report.stored for group in await self.read()}
+        def change(group: GroupSettings) -> ClusterSettings:
+            return replace(group.report.stored, key_fingerprint=fingerprint)
 
-        def begin(group: GroupSettings) -> ClusterSettings:
-            stored, to = group.report.stored, location or group.report.own_backup_to
-            wanted = replace(stored, backup_to=location, dropped_backup_to="", moving_from=None)
-            if not to or not (location or stored.backup_to or stored.moving_from is not None):
-                return wanted
-            left = {*(stored.moving_from or ()), _location_of(group)} - {"", to}
-            return replace(wanted, moving_from=tuple(sorted(left)))
-
-        def go_back(group: GroupSettings) -> ClusterSettings:
-            earlier = before.get(group.report.group) or next(iter(before.values()))
-            return replace(earlier, numbers=group.report.stored.numbers)
-
-        await self._change(begin, visits_location=True)
-        if failure := await self._wait_for_backups():
-            await self._store(go_back)
-            raise BackupError(f"backup_to was not changed, because the backup to the new location failed: {failure}")
-        await self._patiently(self._mark_moved)
-        await self._store(lambda group: replace(group.report.stored, moving_from=None))
-
-    async def _change(self, change: Change, *, visits_location: bool = False) -> None:
-        async def check_all() -> None:
-            for group in await read_groups(self._ports):
-                await self._check(group, change(group), visits_location=visits_location)
-
-        await self._patiently(check_all)
+        await self._check_all(change)
         await self._store(change)
+
+    async def set_location(self, location: str, *, abandons_old: bool = False) -> None:
+        """Move the backup to `location`, which is in its stored form, or with an empty one, to the nodes' own.
+
+        With `abandons_old`, the move ends even if an old location cannot be marked.
+        """
+        groups = await self._check_all(partial(_begin_move, location), visits_location=True)
+        earlier = {group.report.group: group.report.stored for group in groups}
+        with changing(), recording() as effects:
+            try:
+                await self._patiently(partial(self._record_move, location, earlier, set()))
+                if not (failure := await self._wait_for_backups(location)):
+                    await self._patiently(partial(self._wait_for_marks, location, abandons_old))
+                    return
+                await self._go_back(earlier, location, failure)
+            except RaftkvError as error:
+                if effects.changes:
+                    raise Uncertain(f"{error}. `raftkv config get backup_to` shows the location in effect") from error
+                raise
+            raise BackupError(f"backup_to was not changed, because the backup to the new location failed: {failure}")
+
+    async def _check_all(self, change: Change, *, visits_location: bool = False) -> list[GroupSettings]:
+        async def check_all() -> list[GroupSettings]:
+            groups = await read_groups(self._ports)
+            for group in groups:
+                await self._check(group, change(group), visits_location=visits_location)
+            return groups
+
+        return await self._patiently(check_all)
 
     async def _check(self, group: GroupSettings, wanted: ClusterSettings, *, visits_location: bool) -> None:
         voters, refusals = group.report.voters, []
@@ -194,21 +195,42 @@ class SettingsEditor:
             while has_stored:
                 groups, has_stored = await read_groups(self._ports), False
                 for group in groups:
-                    if (wanted := change(group)) != group.report.stored:
-                        self._has_changed = has_stored = True
-                        request = StoreSettings(group.report.stored, wanted)
-                        await group.ports.ask(group.leader, request, Done, REQUEST_S)
+                    has_stored |= await _store_in(group, change(group))
             if not all(group.report.is_current for group in groups):
                 raise Unavailable("the leader does not follow the new settings yet")
 
         await self._patiently(store_all)
 
-    async def _wait_for_backups(self) -> str:
+    async def _record_move(self, location: str, earlier: dict[str, ClusterSettings], recorded: set[str]) -> None:
+        """Record the move in each group that is not among `recorded`, and note in `earlier` what that replaces.
+
+        Each group is asked only until it succeeds, so that two commands do not take turns.
+        """
+        groups = await read_groups(self._ports)
+        if recorded:
+            _check_destination(groups[0], location)
+        for group in groups:
+            if (name := group.report.group) not in recorded:
+                if group.report.stored.backup_to != location:
+                    earlier[name] = group.report.stored
+                await _store_in(group, _begin_move(location, group))
+                recorded.add(name)
+
+    async def _moving_groups(self, location: str) -> list[GroupSettings]:
+        """Return the groups that have yet to finish the move to `location`."""
+        groups = await read_groups(self._ports)
+        _check_destination(groups[0], location)
+        for report in (group.report for group in groups):
+            if report.stored.backup_to != location or not report.is_current:
+                raise Unavailable(f"the leader of the group {report.group} does not follow the new backup_to yet")
+        return [group for group in groups if group.report.stored.moving_from is not None and _location_of(group)]
+
+    async def _wait_for_backups(self, location: str) -> str:
         """Wait until each group that moves has a verified backup. Return why one keeps failing, if so."""
         sound_s = time.monotonic()
         while True:
-            moving = [group.report for group in await self.read() if group.report.stored.moving_from is not None]
-            if not (waiting := [report for report in moving if not report.has_verified_backup]):
+            moving = await self._patiently(partial(self._moving_groups, location))
+            if not (waiting := [group.report for group in moving if not group.report.has_verified_backup]):
                 return ""
             if not (failure := max(report.backup_failure for report in waiting)):
                 sound_s = time.monotonic()
@@ -216,12 +238,32 @@ class SettingsEditor:
                 return failure
             await asyncio.tasks.sleep(_POLL_S)
 
-    async def _mark_moved(self) -> None:
-        for group in await read_groups(self._ports):
-            if group.report.stored.moving_from is not None:
-                unmarked = await group.ports.ask(group.leader, MarkMoved(), Unmarked, STORE_REQUEST_S)
-                for reason in unmarked.reasons:
-                    self._reporter.warn(f"the old location is not marked as moved, so do not restore from it: {reason}")
+    async def _wait_for_marks(self, location: str, abandons_old: bool) -> None:
+        while moving := await self._moving_groups(location):
+            group, stored = moving[0], moving[0].report.stored
+            reply = await group.ports.ask(group.leader, MarkMoved(stored, abandons_old), Unmarked, STORE_REQUEST_S)
+            if not reply.has_ended:
+                if reply.reasons and not abandons_old:
+                    raise Unavailable(f"{reply.reasons[0]}. If that location is lost for good, give --abandon-old")
+                await _store_in(group, replace(stored, moving_from=None))
+            for reason in reply.reasons:
+                self._reporter.warn(f"the old location is not marked as moved, so do not restore from it: {reason}")
+
+    async def _go_back(self, earlier: dict[str, ClusterSettings], location: str, failure: str) -> None:
+        """Undo a move that has failed. Once one group has finished it, writes count only at the new location."""
+
+        def go_back(group: GroupSettings) -> ClusterSettings:
+            stored, then = group.report.stored, earlier.get(group.report.group, next(iter(earlier.values())))
+            if stored.backup_to == then.backup_to != location:
+                return stored
+            _check_destination(group, location)
+            if stored.moving_from is None or then.backup_to == location:
+                raise BackupError(f"the backup fails: {failure}")
+            return replace(then, numbers=stored.numbers, key_fingerprint=stored.key_fingerprint)
+
+        for group in await self.read():
+            go_back(group)  # before any of them goes back
+        await self._store(go_back)
 
     async def _patiently(self, attempt: Callable[[], Awaitable[_Result]]) -> _Result:
         end_s = time.monotonic() + self._timeout_s
@@ -229,11 +271,26 @@ class SettingsEditor:
             try:
                 return await attempt()
             except (Unavailable, Uncertain) as error:
-                if time.monotonic() >= end_s:
-                    if self._has_changed:
-                        raise Uncertain(f"{error}. The change may be incomplete; repeat this command") from error
+                if time.monotonic() >= end_s:  # the effects show whether a change may have been made
                     raise Unavailable(str(error)) from error
             await asyncio.tasks.sleep(_POLL_S)
+
+
+async def _store_in(group: GroupSettings, wanted: ClusterSettings) -> bool:
+    """Return whether the settings had to change."""
+    if wanted == group.report.stored:
+        return False
+    await group.ports.ask(group.leader, StoreSettings(group.report.stored, wanted), Done, REQUEST_S)
+    return True
+
+
+def _begin_move(location: str, group: GroupSettings) -> ClusterSettings:
+    return group.report.stored.moved_to(location, group.report.own_backup_to)
+
+
+def _check_destination(group: GroupSettings, location: str) -> None:
+    if group.report.stored.backup_to != location:
+        raise InvalidRequest("another command has meanwhile changed backup_to")
 
 
 def _location_of(group: GroupSettings) -> str:

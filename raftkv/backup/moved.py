@@ -2,10 +2,12 @@
 
 It stops uploads and the restore of "the newest state" there, because both would use a stale backup. It is a JSON object
 with the new location of each cluster that has left, by name, since several clusters may share a location.
+Changing it needs no right to delete, and never leaves the location without the marks that remain.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -57,8 +59,14 @@ def record_move(location: Location, cluster_name: str, to: str | None) -> None:
     if moves == before:
         return
     with reported(location, f"write {MOVED_FILE} in"):
-        if before != {}:
-            location.delete(MOVED_FILE)
-        if moves:
-            with location.create(MOVED_FILE) as file:
-                file.write(msgspec.json.encode(moves) + b"\n")
+        if not moves:
+            with suppress(OSError):  # a key that may not delete may still overwrite
+                location.delete(MOVED_FILE)
+                return
+        data = msgspec.json.encode(moves) + b"\n"
+        if before == {}:
+            with suppress(FileExistsError):
+                with location.create(MOVED_FILE) as file:  # and the directory
+                    file.write(data)
+                return
+        location.overwrite(MOVED_FILE, data)

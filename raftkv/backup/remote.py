@@ -129,6 +129,9 @@ class RemoteDirectory:
         with _Upload(self._system.open(f"{self._path}/{name}", "wb")) as file:
             file.write(data)
 
+    def overwrite(self, name: str, data: bytes) -> None:
+        self.put(name, data)
+
     def _entries(self) -> dict[str, Entry]:
         try:
             entries = self._system.ls(self._path or "/", detail=True)

@@ -19,6 +19,20 @@ from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.slots import SLOTS
 
 
+class GroupBackup(Struct, frozen=True, array_like=True):
+    """Where a group's backup goes.
+
+    Attributes:
+        location: its stored `backup_to`, or empty.
+        is_moving: it has yet to finish a move there.
+        has_arrived: it has finished that, or has a verified backup there.
+    """
+
+    location: Annotated[str, Meta(max_length=1_000)]
+    is_moving: bool
+    has_arrived: bool
+
+
 class Report(Struct, frozen=True, array_like=True, tag=1):
     """What the leader of `group` knows, from its applied state.
 
@@ -29,6 +43,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
         others: the members of third groups that the receiver may not know.
         cluster_id: differs between the copies of a group that restores and forced recoveries create.
         settings: those that must be the same in all groups, or their hashes.
+        backup: missing before release 3.0.
     """
 
     family: FoundingId
@@ -43,6 +58,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
     others: Annotated[tuple[Group, ...], Meta(max_length=SLOTS)] = ()
     cluster_id: Annotated[bytes, Meta(max_length=16)] = b""
     settings: Annotated[dict[Name, Annotated[bytes, Meta(max_length=64)]], Meta(max_length=64)] = {}
+    backup: GroupBackup | None = None
 
 
 class Claim(Struct, frozen=True, array_like=True, tag=2):

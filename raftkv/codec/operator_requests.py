@@ -154,7 +154,7 @@ class SettingsReport(Reply, frozen=True, tag=65):
         members: the peer addresses of its group, by name. `groups` has those of the other groups.
         own_numbers, own_backup_to, own_key: its own settings, without the login, and with a hash for the passphrase.
         is_current: it follows `stored`.
-        has_verified_backup: it has verified a full backup since it began to follow them.
+        has_verified_backup: it has verified a full backup in this term, and since it began to follow them.
         backup_failure: why it cannot make one, if that is known.
     """
 
@@ -187,13 +187,25 @@ class StoreSettings(Request, frozen=True, tag=67):
 
 
 class MarkMoved(Request, frozen=True, tag=68):
-    """Has the leader mark the locations that its backup has left. The reply is `Unmarked`."""
+    """Waits until the leader has marked the locations that its backup has left. The reply is `Unmarked`.
+
+    The sender has seen a verified backup of every group. A leader of release 2.0 writes the marks only on this request,
+    and leaves the end of the move to the sender.
+
+    Attributes:
+        expected: the settings with the move that is meant.
+        abandons_old: the move may end although an old location cannot be marked.
+    """
+
+    expected: ClusterSettings | None = None
+    abandons_old: bool = False
 
 
 class Unmarked(Reply, frozen=True, tag=69):
-    """Why some locations could not be marked."""
+    """Why some locations have no mark. `has_ended` says that the leader has ended the move."""
 
     reasons: list[str]
+    has_ended: bool = False
 
 
 _Settings = ReadSettings | SettingsReport | CheckSettings | StoreSettings | MarkMoved | Unmarked

@@ -1,12 +1,14 @@
-"""The checks of the two locations when a cluster moves its backup. Neither may be one that another cluster relies on."""
+"""Checks and marks the two locations when a cluster moves its backup. It spares those that another cluster relies on."""
 
 from __future__ import annotations
 
+from contextlib import nullcontext, suppress
+
 from raftkv.backup.location import Location, MissingBucket, reported
 from raftkv.backup.manifest import Source
-from raftkv.backup.moved import record_move
+from raftkv.backup.moved import record_move, why_moved
 from raftkv.backup.retention import check_plain_upload
-from raftkv.continuous.catalog import Catalog, read_whole
+from raftkv.continuous.catalog import Catalog, is_fork, read_whole
 from raftkv.continuous.log import Log
 from raftkv.errors import BackupError
 from raftkv.slots import HOME
@@ -25,22 +27,63 @@ def check_vacant(location: Location, passphrase: bytes | None, own: Source) -> N
         raise BackupError(f"{location} holds {stranger.name}, the backup of another cluster; choose an unused location")
 
 
-def leave(location: Location, passphrase: bytes | None, own: Source, to: str) -> None:
-    """Mark the backup of `own` in `location` as moved. Blocks, and raises `BackupError`.
+def arrive(location: Location, cluster_name: str, old: str) -> None:
+    """Refer restores to `old` before the cluster's first piece in `location`. Blocks, and raises `BackupError`.
 
-    It refuses if a rival of the same name writes there, because the mark would stop that cluster's uploads.
+    The first pieces can hold an earlier state than the old location has.
     """
+    with reported(location, "list"), suppress(MissingBucket):
+        if any(name.startswith(f"{cluster_name}-log-") for name in location.names()):
+            return
+    record_move(location, cluster_name, old)
+
+
+def leave(location: Location, passphrase: bytes | None, own: Source, to: str, *, must_exist: bool = False) -> str:
+    """Make sure that no restore takes the backup of `own` in `location` for the newest. It blocks.
+
+    The mark would also stop the uploads of a rival with the same name, so such a location gets none.
+
+    Args:
+        must_exist: a missing directory may be a missing mount, to which a restore would turn first.
+
+    Returns:
+        Why the location has no mark and needs none; otherwise an empty string.
+
+    Raises:
+        BackupError: it needs a mark, and has none.
+    """
+    with reported(location, "list"):
+        try:
+            location.names()
+        except MissingBucket:
+            return ""
+        if not location.exists():
+            if must_exist:
+                raise BackupError(f"{location} does not exist")
+            return ""
     ends = read_whole(location, passphrase).ends()
-    namesakes = [end for end in ends if end.source and end.source.cluster_name == own.cluster_name]
-    group = own.shards.group if own.shards else HOME
-    for end in namesakes:
-        is_other_epoch = (
-            end.header is not None and end.group == group and end.header.source.cluster_id != own.cluster_id
-        )
-        if is_other_epoch or not _is_kin(end, own):
-            raise BackupError(f"{location} also holds {end.name}, the backup of another cluster")
-    if namesakes:
+    sources = {end: end.source for end in ends if end.source and end.source.cluster_name == own.cluster_name}
+    if all(one.cluster_id != own.cluster_id for one in sources.values()) and why_moved(location, own.cluster_name):
+        return ""
+    if rival := next((end for end in sources if _is_rival(end, own)), None):
+        reason = f"{location} also holds {rival.name}, the backup of another cluster"
+        if is_fork(ends) or not _is_kin(rival, own):  # a restore refuses to choose, or takes only that cluster
+            return reason
+        raise BackupError(reason)
+    with nullcontext() if sources else suppress(BackupError):  # only an upload that is still running could arrive
         record_move(location, own.cluster_name, to)
+    return ""
+
+
+def _is_rival(log: Log, own: Source) -> bool:
+    """Return whether `log` is of another cluster, or of an epoch that has written since `own` was begun."""
+    if not _is_kin(log, own):
+        return True
+    group = own.shards.group if own.shards else HOME
+    if log.header is None or log.group != group or log.header.source.cluster_id == own.cluster_id:
+        return False
+    ended_ms = log.ended_ms()
+    return ended_ms is None or ended_ms > (own.begun_ms or 0)
 
 
 def _is_kin(log: Log, own: Source) -> bool:

@@ -33,7 +33,8 @@ class ClusterSettings(Struct, frozen=True, omit_defaults=True):
         numbers: those of `NUMBERS` that are set.
         backup_to: the location without its login, or empty.
         key_fingerprint: identifies the passphrase of the backups (`backup.encryption.fingerprint`), or empty.
-        moving_from: while a change of the location is unfinished, the locations that the backup has left.
+        moving_from: while a change of the location is unfinished, the locations that the backup has left. The leader
+            finishes it (`server.backup.move`).
         dropped_backup_to: the stored location of the cluster that this one was restored from.
     """
 
@@ -43,12 +44,23 @@ class ClusterSettings(Struct, frozen=True, omit_defaults=True):
     moving_from: tuple[str, ...] | None = None
     dropped_backup_to: str = ""
 
+    def moved_to(self, location: str, own: str) -> ClusterSettings:
+        """Return the settings that begin a move to `location`, or with an empty one, to the leader's `own`.
+
+        If that is empty too, the backups end. The move then waits until the cluster has a location again.
+        """
+        wanted = replace(self, backup_to=location, dropped_backup_to="")
+        if not (location or self.backup_to or self.moving_from is not None):
+            return wanted
+        left = {*(self.moving_from or ()), self.backup_to or own} - {"", location or own}
+        return replace(wanted, moving_from=tuple(sorted(left)))
+
     def restored(self, *, new_cluster: bool, keeps_location: bool) -> ClusterSettings:
         """Return what a restored cluster inherits. A mere copy must not supersede the original's backup."""
         if new_cluster:
             return ClusterSettings({name: value for name, value in self.numbers.items() if name not in BACKUP_NUMBERS})
-        if keeps_location:
-            return replace(self, moving_from=None)
+        if keeps_location:  # and with it an unfinished move, whose old locations may have no mark yet
+            return self
         return replace(self, backup_to="", moving_from=None, dropped_backup_to=self.backup_to or self.dropped_backup_to)
 
 

@@ -41,9 +41,14 @@ class StoredSettings:
         self._follow()
 
     @property
+    def latest(self) -> ClusterSettings:
+        """What the node follows from its next tick on. Thread-safe."""
+        return self._replica.machine.settings if self._config.follows_stored_settings else NO_SETTINGS
+
+    @property
     def is_current(self) -> bool:
         """Whether the node follows what its state holds. Thread-safe."""
-        return not self._config.follows_stored_settings or self._replica.machine.settings == self.followed
+        return self.latest == self.followed
 
     def tick(self, now_ms: int) -> None:
         """Follow a change of the state."""

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final
 
-from raftkv.backup.hashes import normal_forms
-from raftkv.backup.stored_location import resolve, stored_form
+from raftkv.backup.stored_location import stored_form
 from raftkv.codec.operator_requests import (
     CheckSettings,
     Done,
@@ -17,7 +16,7 @@ from raftkv.codec.operator_requests import (
     StoreSettings,
     Unmarked,
 )
-from raftkv.errors import BackupError, InvalidRequest, InvalidSettings, Unavailable, Uncertain
+from raftkv.errors import Busy, InvalidRequest, Unavailable, Uncertain
 from raftkv.kv.cluster_settings import NUMBERS, ClusterSettings
 from raftkv.node.assembly import NodeAssembly
 from raftkv.raft import Role
@@ -32,13 +31,7 @@ from raftkv.server.split_commands import backup_key_hash
 from raftkv.shards.former_members import present_members
 from raftkv.slots import HOME
 
-if TYPE_CHECKING:
-    from raftkv.continuous.requests import Request
-
-STORE_TIMEOUT_S: Final = 20.0
 _POLL_S: Final = 0.01
-
-_Result = TypeVar("_Result")
 
 
 class SettingsRequests:
@@ -95,8 +88,6 @@ class SettingsRequests:
             )
 
     async def _check(self, request: CheckSettings) -> Done:
-        from raftkv.continuous.requests import CheckVacant
-
         wanted = request.wanted
         self._authorize(wanted)
         settings, problem = await asyncio.to_thread(in_effect, self._own, wanted)
@@ -105,7 +96,7 @@ class SettingsRequests:
         if request.visits_location and settings.backup_to is not None:
             if not self._replica.ready_to_serve:
                 raise Unavailable(f"{self._own.name} is rebuilding its state")
-            await self._ask_store(settings.backup_to, CheckVacant(self._exports.describe_present()))
+            await self._check_vacant(settings.backup_to)
         return Done()
 
     async def _store(self, request: StoreSettings) -> Done:
@@ -113,6 +104,8 @@ class SettingsRequests:
         self._authorize(request.wanted)
         if self._runtime.halted:
             raise Unavailable(f"{self._own.name} is stopping")
+        if self._ends_move(request.wanted):
+            raise Busy(self._backups.fault() or "the leader has not finished moving the backup")
         entry = self._node.settings.propose(request.expected, request.wanted, monotonic_ms())
         self._node.driver.wake()
         while replica.applied_index < entry.index:
@@ -124,39 +117,29 @@ class SettingsRequests:
         return Done()
 
     async def _mark_moved(self, request: MarkMoved) -> Unmarked:
-        from raftkv.continuous.requests import RecordMove
+        stored = self._node.settings.followed
+        if stored.moving_from is None:
+            return Unmarked([], has_ended=True)
+        if request.expected not in (None, stored):
+            raise Busy("another command has changed the settings meanwhile")
+        reasons = await self._backups.move.watch(stored, abandons_old=request.abandons_old)
+        return Unmarked([*map(as_reason, reasons)], has_ended=True)
 
-        where, left = self._backups.settings.backup_to, self._replica.machine.settings.moving_from
-        if where is None or left is None or not self._backups.has_verified_backup():
-            raise Unavailable("the new location has no verified backup yet")
-        own, failures = self._exports.describe_present(), []
-        await self._ask_store(where, RecordMove(own, None))
-        for old in left:
-            try:
-                if there := await asyncio.to_thread(self._other_location, old, where):
-                    await self._ask_store(there, RecordMove(own, stored_form(where)))
-            except (BackupError, InvalidSettings) as error:
-                failures.append(str(error))
-        return Unmarked(failures)
+    async def _check_vacant(self, where: str) -> None:
+        from raftkv.continuous.requests import CheckVacant
 
-    def _other_location(self, stored: str, present: str) -> str:
-        """Return how to open `stored`, unless it is another name of the location `present`. It blocks."""
-        where = resolve(stored, self._own.backup_to)
-        return where if normal_forms(where).isdisjoint(normal_forms(present)) else ""
-
-    async def _ask_store(self, where: str, request: Request[_Result]) -> _Result:
-        from raftkv.continuous.worker import Worker
-
-        in_child = self._backups.dedicated and "://" in where
         has_ended = False
-        worker = Worker(
-            where, self._own.backup_key, STORE_TIMEOUT_S, lambda: has_ended or self._runtime.halted, in_child=in_child
-        )
-        with closing(worker):
+        with closing(self._backups.new_worker(where, lambda: has_ended)) as worker:
             try:
-                return await asyncio.to_thread(worker.call, request)
+                await asyncio.to_thread(worker.call, CheckVacant(self._exports.describe_present()))
             finally:
                 has_ended = True
+
+    def _ends_move(self, wanted: ClusterSettings) -> bool:
+        """The command of release 2.0 ends a move itself, even that of another command, and even without the marks."""
+        stored = self._replica.machine.settings
+        is_ended = stored.moving_from is not None and wanted.moving_from is None
+        return is_ended and wanted.backup_to == stored.backup_to and bool(stored.backup_to or self._own.backup_to)
 
 
 def _protected(settings: ClusterSettings) -> tuple[object, ...]:

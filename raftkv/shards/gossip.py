@@ -13,13 +13,13 @@ hears both serve passes the newer one's report to the older one, which suspends 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from raftkv.codec.group_messages import Report
+from raftkv.codec.group_messages import GroupBackup, Report
 from raftkv.kv.acl.users import OPEN_DEFAULT, UserTable
 from raftkv.kv.cluster_settings import encode_settings
 from raftkv.kv.shards.state import Group, ShardState, Split
@@ -62,6 +62,8 @@ class Gossip:
         self._send_at_ms = self._retry_at_ms = 0
         self._failed: set[str] = set()
         self._users: tuple[UserTable | None, bytes] = None, b""
+        self.backup: Callable[[], GroupBackup | None] = lambda: None
+        """Returns `Report.backup`."""
 
     @property
     def _interval_ms(self) -> int:
@@ -188,6 +190,7 @@ class Gossip:
             splits=state.splits,
             cluster_id=group.context.cluster_id,
             settings=self.settings(),
+            backup=self.backup(),
         )
 
     def _unknown_to(self, name: str, state: ShardState) -> tuple[Group, ...]:

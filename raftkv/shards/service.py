@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raftkv.codec.group_messages import Claim, Decision, GroupMessage, Relay, Report
+from raftkv.codec.group_messages import Claim, Decision, GroupBackup, GroupMessage, Relay, Report
 from raftkv.codec.status import ShardStatus
 from raftkv.kv.shards.state import ShardState
 from raftkv.kv.shards.steps import OVERLAPS
@@ -18,6 +18,7 @@ from raftkv.shards.gossip import Gossip
 from raftkv.shards.local_group import LocalGroup, ShardContext
 from raftkv.shards.splitting import Child, Parent
 from raftkv.shards.status import shard_status, split_status
+from raftkv.slots import HOME
 from raftkv.text.advice import Advice
 
 
@@ -35,6 +36,8 @@ class ShardService:
         self.link_failed = self._gossip.link_failed
         self.on_relayed: Callable[[bytes, bytes], None] = lambda channel, message: None
         self.on_changed: Callable[[], None] = lambda: None
+        self.on_home_moves_backup: Callable[[str], None] = lambda location: None
+        """Called for each report of the home group while that is moving its backup."""
         self.refusal = ""
         self.state = replica.machine.shards
         """The state that `advance` has last seen."""
@@ -66,6 +69,16 @@ class ShardService:
             cached = self._status = status, state, leadership
         return cached[0]
 
+    def report_backup(self, backup: Callable[[], GroupBackup]) -> None:
+        """Add the result of `backup` to this group's reports."""
+        self._gossip.backup = backup
+
+    def backups_of_others(self) -> dict[str, GroupBackup | None]:
+        """Return what each other group with slots currently reports of its backup."""
+        state, now_ms = self._group.state, self._context.monotonic_ms()
+        reports = {name: self._gossip.current(name, now_ms) for name in state.ranges if name != state.group}
+        return {name: None if report is None else report.backup for name, report in reports.items()}
+
     def relay(self, channel: bytes, message: bytes) -> None:
         """Send a published message to one node of every other group: its leader, if that is known."""
         state, status = self._group.state, self.status()
@@ -89,6 +102,8 @@ class ShardService:
                 return
             case Report():
                 self._gossip.heard(message, now_ms)
+                if message.group.name == HOME and (home := self.backups_of_others().get(HOME)) and home.is_moving:
+                    self.on_home_moves_backup(home.location)
             case Claim():
                 self._parent.claimed(message)
             case Decision():

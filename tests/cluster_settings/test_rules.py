@@ -2,10 +2,13 @@
 
 import pytest
 
-from raftkv.backup.moved import check_not_moved, record_move
+from raftkv.backup.location import LocalDirectory
+from raftkv.backup.moved import check_not_moved, record_move, why_moved
 from raftkv.backup.stored_location import resolve, stored_form
 from raftkv.codec.peer_messages import BackupSetup
+from raftkv.continuous.header import Header
 from raftkv.continuous.moving import check_vacant, leave
+from raftkv.continuous.requests import Open, RecordMove, Session
 from raftkv.errors import BackupError, InvalidSettings
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.cluster_settings import NO_SETTINGS, ClusterSettings
@@ -41,7 +44,7 @@ def inherited(**options):
 
 
 def test_only_a_restore_in_place_inherits_the_location():
-    assert inherited(keeps_location=True) == ClusterSettings(STORED.numbers, "s3://a/b", b"fingerprint")
+    assert inherited(keeps_location=True) == STORED
     assert inherited() == ClusterSettings(STORED.numbers, "", b"fingerprint", dropped_backup_to="s3://a/b")
     assert inherited(new_cluster=True) == ClusterSettings({"quota_bytes": 1 << 30})
 
@@ -131,9 +134,60 @@ def test_a_copy_that_moves_away_does_not_stop_the_original():
     stray = next_epoch_of(original)
     original.pieces(1)
     for copy in running(stray), running(founded(original.bucket, incarnation=2)):
-        with pytest.raises(BackupError):
-            leave(original.bucket.root, None, copy.source, "s3://new")
+        assert leave(original.bucket.root, None, copy.source, "s3://new")
     check_not_moved(original.bucket.root, "raftkv")
+
+
+def test_an_old_location_with_only_an_earlier_epoch_is_marked_unless_that_has_written_on():
+    original = running(founded())
+    root, recovered = original.bucket.root, next_epoch_of(original)
+    assert not leave(root, None, recovered.source, "s3://new")
+    assert "s3://new" in why_moved(root, "raftkv")
+    record_move(root, "raftkv", None)
+    original.pieces(1)
+    with pytest.raises(BackupError, match=original.log):
+        leave(root, None, recovered.source, "s3://new")
+    check_not_moved(root, "raftkv")
+
+
+def test_a_missing_directory_needs_no_mark_unless_it_may_be_a_missing_mount(tmp_path):
+    location, source = LocalDirectory(tmp_path / "missing"), founded().source
+    assert not leave(location, None, source, "s3://new")
+    with pytest.raises(BackupError):
+        leave(location, None, source, "s3://new", must_exist=True)
+
+
+def test_a_mark_changes_without_the_right_to_delete(tmp_path, monkeypatch):
+    def refuse(directory, name):
+        raise PermissionError
+
+    monkeypatch.setattr(LocalDirectory, "delete", refuse)
+    root = LocalDirectory(tmp_path)
+    for to in "s3://first", "s3://second", None, "s3://third":
+        record_move(root, "raftkv", to)
+        assert why_moved(root, "raftkv").rpartition(" ")[2] == (to or "")
+
+
+def test_the_first_pieces_in_a_new_location_are_not_taken_for_the_newest_state():
+    cluster = founded()
+    session = Session("", None)
+    session.connect = lambda: cluster.bucket.root
+    session.call(opening := Open(Header(cluster.source), arrives_from="s3://old"))
+    cluster.pieces(1)
+    with pytest.raises(BackupError, match="s3://old"):
+        cluster.bucket.restored()
+    session.call(RecordMove(cluster.source, None))
+    session.call(opening)
+    assert cluster.bucket.restored() == cluster.state
+
+
+def test_a_move_remembers_every_location_that_it_has_left():
+    first = NO_SETTINGS.moved_to("s3://first", "/own")
+    assert first.moved_to("s3://second", "/own") == ClusterSettings({}, "s3://second", b"", ("/own", "s3://first"))
+    assert first.moved_to("", "/own").moving_from == ("s3://first",)
+    ended = ClusterSettings(backup_to="s3://first").moved_to("", "")
+    assert ended.moved_to("s3://second", "").moving_from == ("s3://first",)
+    assert NO_SETTINGS.moved_to("", "/own") == NO_SETTINGS
 
 
 def test_a_backup_does_not_move_to_another_cluster_or_beside_encrypted_backups():

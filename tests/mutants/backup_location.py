@@ -7,16 +7,19 @@ from msgspec.structs import replace
 from raftkv.admin.backups import pruning
 from raftkv.backup import retention, stored_location
 from raftkv.continuous import adoption, moving, requests, selection
+from raftkv.continuous import retention as log_retention
 from raftkv.continuous.log import Log
 from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.kv.versions.rules import Version8
 from raftkv.node import backup_agreement
 from raftkv.node.stored_settings import StoredSettings
 from raftkv.server import effective_settings, settings_requests
+from raftkv.server.backup import move
 from raftkv.server.backup.service import BackupService
 from raftkv.server.backup.upkeep import LogUpkeep
-from tests.cluster_settings import test_commands, test_rules
-from tests.continuous import test_adoption, test_wait_for_backup
+from raftkv.server.recovery import backups as recovery_backups
+from tests.cluster_settings import test_commands, test_moves, test_rules
+from tests.continuous import test_adoption, test_rereading, test_wait_for_backup
 from tests.continuous.simulation.life import Life
 from tests.mutants.directories import InTempDirectory
 from tests.mutants.lives import Lives
@@ -174,6 +177,58 @@ def a_moved_backup_is_restored(patch):
 def a_copy_marks_the_originals_location(patch):
     """A stray copy that moves its backup stops the original's uploads."""
     patch.setattr(moving, "read_whole", lambda location, passphrase: _OnlyLast(moving.Catalog(location, passphrase)))
+
+
+_EARLIER_EPOCH = test_rules.test_an_old_location_with_only_an_earlier_epoch_is_marked_unless_that_has_written_on
+
+
+@plant("backup-move", by=by(_EARLIER_EPOCH))
+def an_unmarked_location_is_taken_for_a_fork(patch):
+    """A move ends although a restore would take an earlier epoch from the old location."""
+    patch.setattr(moving, "is_fork", lambda ends: True)
+
+
+@plant("backup-move", by=by(test_rules.test_the_first_pieces_in_a_new_location_are_not_taken_for_the_newest_state))
+def the_new_location_is_restored_too_early(patch):
+    """A restore takes the first pieces of a move, which end before the writes in the old location."""
+    patch.setattr(requests, "arrive", lambda location, cluster_name, old: None)
+
+
+@plant("backup-move", by=by(test_rules.test_only_a_restore_in_place_inherits_the_location))
+def a_restore_forgets_the_move(patch):
+    """A cluster that is recovered during a move never marks the old location."""
+    restored = ClusterSettings.restored
+    patch.setattr(ClusterSettings, "restored", lambda *given, **how: replace(restored(*given, **how), moving_from=None))
+
+
+@plant("backup-move", by=in_directory(test_moves.test_no_write_counts_until_the_old_location_is_marked_or_abandoned))
+def a_move_ends_without_its_mark(patch):
+    """The leader gives up an old location that it cannot reach, without the operator."""
+    patch.setattr(move._Marks, "suffices", property(lambda marks: marks.ended_ms is not None))
+
+
+@plant("backup-move", by=in_directory(test_moves.test_only_the_leader_ends_a_move_and_needs_no_command_for_it))
+def a_command_ends_the_move(patch):
+    """The command of release 2.0 ends a move whose old location has no mark."""
+    patch.setattr(settings_requests.SettingsRequests, "_ends_move", lambda requests, wanted: False)
+
+
+@plant("backup-move", by=in_directory(test_moves.test_a_survivor_that_has_missed_a_move_is_not_recovered_offline))
+def an_offline_recovery_ignores_the_mark(patch):
+    """`recover --data-dir` compares a survivor only with the old location, and loses the writes in the new one."""
+    patch.setattr(recovery_backups, "why_moved", lambda location, cluster_name: "")
+
+
+@plant("log-superseded", by=Checks((test_adoption.test_an_interrupted_prune_makes_no_older_backup_the_newest,)))
+def prune_deletes_the_newest_backup_first(patch):
+    """An interrupted `backup prune` leaves a state that is neither the one from before nor that from afterwards."""
+    patch.setattr(log_retention, "sorted", lambda names: sorted(names, reverse=True), raising=False)
+
+
+@plant("log-complete", by=by(test_rereading.test_a_node_does_not_start_empty_because_the_only_backup_was_just_replaced))
+def a_replaced_backup_is_missed(patch):
+    """A node starts empty, because retention has deleted the backup that it had listed."""
+    patch.setattr(moving.Catalog, "check_none_missed", lambda catalog: None)
 
 
 class _OnlyLast:

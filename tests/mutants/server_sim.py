@@ -23,6 +23,8 @@ from raftkv.recovery.old_copy import OldCopyGuard
 from raftkv.router import connection
 from raftkv.router.consistency import Freshness, Level
 from raftkv.server import peer_transport, server, topology, wiring
+from raftkv.server.backup.move import BackupMove
+from raftkv.server.backup.service import BackupService
 from raftkv.server.startup import data_directory, existing_cluster, founding, restore_guard
 from raftkv.storage import start_record
 from tests.automation import rules
@@ -408,3 +410,24 @@ def a_recovered_epoch_spares_the_former_leader(patch):
         return create_identity(disk, replace(identity, spares_leader=True))
 
     patch.setattr(restoring, "create_identity", sparing)
+
+
+_RESTORABLE, _MOVE_ENDS = "counted-write-is-restorable", "nodes-complete-the-move"
+
+
+@plant_in_servers("backup-move", "operation backup-move-sharded none 0", finds=_RESTORABLE)
+def writes_count_during_a_move(patch):
+    """A wait succeeds at the new location, while a restore still accepts the old one."""
+    patch.setattr(BackupService, "_doubt", lambda service: "")
+
+
+@plant_in_servers("backup-move", "operation backup-move-sharded none 0", finds=_RESTORABLE)
+def one_group_opens_the_new_location_for_all(patch):
+    """A restore takes the stale log of a group that has not arrived."""
+    patch.setattr(BackupMove, "_have_groups_arrived", lambda move, stored: True)
+
+
+@plant_in_servers("backup-move", "operation backup-move-sharded kill 4", finds=_MOVE_ENDS)
+def only_the_command_moves_the_other_groups(patch):
+    """A command that is killed between two groups leaves the move unfinished."""
+    patch.setattr(BackupMove, "join_home", lambda move, location: None)

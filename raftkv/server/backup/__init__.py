@@ -8,6 +8,7 @@
     uploader.py       uploads new entries for the continuous backup
     confirmations.py  decides when a reply that waits for those uploads may be sent
     upkeep.py         checks that a full backup leads to those entries, and deletes old ones
+    move.py           completes a move of the backup to another location
     outdated.py       with `restore_if_empty`, refuses a directory that lacks writes of its backup
     last_backup.py    with `restore_if_empty` and no history, the full backup at a stop
     fenced.py         with `take_over`, a replaced node's wait for its successor

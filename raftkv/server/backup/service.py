@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from raftkv.backup.moved import WAY_OUT
 from raftkv.backup.redaction import without_password
+from raftkv.codec.group_messages import GroupBackup
 from raftkv.codec.status import BackupLogReport
 from raftkv.history.keeper import Keeper
 from raftkv.kv.cluster_settings import ClusterSettings
@@ -24,8 +25,10 @@ from raftkv.raft import Role
 from raftkv.recovery.startup import is_only_voter
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.export import Exports
+from raftkv.server.backup.move import BackupMove
 from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.effective_settings import in_effect, tuning_in_effect
+from raftkv.server.overrides import Overrides
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import DataDirectory
@@ -33,10 +36,12 @@ from raftkv.storage.backup_note import note_location
 from raftkv.storage.wal.wal import Wal
 
 if TYPE_CHECKING:
+    from raftkv.continuous.worker import Worker
     from raftkv.server.backup.last_backup import LastBackup
     from raftkv.server.backup.upkeep import LogUpkeep
     from raftkv.server.backup.uploader import LogUploader
 
+STORE_TIMEOUT_S: Final = 20.0
 _POLL_S: Final = 0.005
 
 
@@ -46,6 +51,8 @@ class BackupService:
     Attributes:
         settings: those that are in force.
         last_upload: what backs up the last writes at a stop.
+        move: completes a change of the location.
+        overrides: the node's own settings that the stored ones override.
     """
 
     def __init__(
@@ -67,11 +74,15 @@ class BackupService:
         self._history = history
         self._runtime = runtime
         self._wall_ms = wall_ms
-        self.dedicated = dedicated
+        self._dedicated = dedicated
         self._stored = node.settings.followed
         self._retired: list[threading.Thread] = []
         self.log: LogUploader | None = None
         self.last_upload: LogUploader | LastBackup | None = None
+        self.move = BackupMove(own, node, self, exports.describe_present, runtime)
+        self.overrides = Overrides(own, directory.disk, directory.identity.cluster_id, node.replica.events)
+        if not own.restore_if_empty:
+            self.overrides.follow(self._stored, node.replica.applied_index, is_start=True)
         self._configure_history(self._stored)
         self._build(*in_effect(own, self._stored))
 
@@ -95,16 +106,39 @@ class BackupService:
                 self._exports,
                 self._bridge,
                 self._wall_ms,
-                dedicated=self.dedicated,
+                dedicated=self._dedicated,
                 connected=directory.restore.location,
             )
             self.schedule.may_upload = self._may_upload
-            self.schedule.doubt = lambda: node.backup_agreement.verdict.problem
-            self.schedule.is_arriving = self._stored.moving_from is not None
+            self.schedule.doubt = self._doubt
+            self.schedule.moving_from = self._stored.moving_from
 
     def _may_upload(self) -> bool:
         """Any thread may ask."""
         return self.is_current and self._node.backup_agreement.may_upload
+
+    def _doubt(self) -> str:
+        """Any thread may ask. A move counts from the moment at which its entry is applied."""
+        if problem := self._node.backup_agreement.verdict.problem:
+            return problem
+        if self._stored.moving_from is None and self._node.settings.latest.moving_from is None:
+            return ""
+        if failure := self.failure():
+            return (
+                f"the backup is moving, and fails at the new location: {failure}. Repair that location, or choose "
+                "another with `raftkv config set backup_to`"
+            )
+        return self.move.obstacle or "the backup is moving, and no write counts as backed up until it has arrived"
+
+    def new_worker(self, where: str, is_abandoned: Callable[[], bool]) -> Worker:
+        """Return a worker for requests to any location. Thread-safe."""
+        from raftkv.continuous.worker import Worker
+
+        def is_stopping() -> bool:
+            return self._runtime.halted or is_abandoned()
+
+        in_child = self._dedicated and "://" in where
+        return Worker(where, self._own.backup_key, STORE_TIMEOUT_S, is_stopping, in_child=in_child)
 
     @property
     def is_current(self) -> bool:
@@ -151,7 +185,11 @@ class BackupService:
         """Start the threads. The history must have started, and the node must not have applied an entry yet."""
         self._node.settings.on_change = self._settings_changed
         self._node.backup_agreement.on_change = self._permission_changed
+        self._node.shards.report_backup(self._group_report)
+        if self._own.secret:  # otherwise anyone could send a report
+            self._node.shards.on_home_moves_backup = self.move.join_home
         self._start_threads(is_replacement=False)
+        self.move.follow()
 
     def _start_threads(self, *, is_replacement: bool) -> None:
         node, schedule, upkeep = self._node, self.schedule, self.upkeep
@@ -189,6 +227,7 @@ class BackupService:
     def _settings_changed(self) -> None:
         stored = self._node.settings.followed
         self._configure_history(stored)
+        self.overrides.follow(stored, self._node.replica.applied_index)
 
         def resolve() -> None:  # it may hang on a mount, so it gets no shared worker
             self._runtime.call_from_thread(self._follow, stored, *in_effect(self._own, stored))
@@ -200,7 +239,7 @@ class BackupService:
         if stored is not node.settings.followed or node.health.is_stopping:
             return
         node.replica.events.info("settings_changed", backup_to=stored.backup_to or None, **stored.numbers)
-        begins_move = stored.moving_from is not None and stored.moving_from != before.moving_from
+        begins_move = stored.moving_from is not None and before.moving_from is None
         is_same = (_backup_values(settings), problem) == (
             _backup_values(self.settings),
             node.backup_agreement.own.problem,
@@ -208,7 +247,7 @@ class BackupService:
         if is_same and not begins_move:
             self._stored, self.settings = stored, settings
             if self.schedule is not None:
-                self.schedule.is_arriving = stored.moving_from is not None
+                self.schedule.moving_from = stored.moving_from
         else:
             self._retire()
             self._stored = stored
@@ -216,6 +255,7 @@ class BackupService:
             self._create_upkeep()
             self._start_threads(is_replacement=True)
         self._permission_changed()
+        self.move.follow()
 
     def _retire(self) -> None:
         self._bridge.close()
@@ -247,9 +287,15 @@ class BackupService:
                 f"the restore or recovery has dropped the stored backup_to; run `raftkv config set backup_to {dropped}`, "
                 "or `raftkv config unset backup_to` to keep the nodes' own"
             )
-        return self._node.backup_agreement.verdict.problem or (
-            failure if WAY_OUT in (failure := self.failure()) else ""
-        )
+        failure = self.failure()
+        if self._stored.moving_from is not None and (failure or self.move.obstacle):
+            return self._doubt()
+        return self._node.backup_agreement.verdict.problem or (failure if WAY_OUT in failure else "")
+
+    def _group_report(self) -> GroupBackup:
+        stored = self._node.settings.latest
+        is_moving = stored.moving_from is not None
+        return GroupBackup(stored.backup_to, is_moving, has_arrived=not is_moving or self.has_verified_backup())
 
     def failure(self) -> str:
         """Return why the backup with the present settings fails, if it does."""

@@ -182,8 +182,9 @@ class LogUpkeep:
         position, tip = self.position, self.position.mark.tip
         header = self.header = Header(self._loop.on_loop(self._describe), self._ancestors)
         has_name = bool(header.source.founding or header.ancestors)  # the founding id will be part of it
-        checks_move = not self._schedule.is_arriving
-        is_new = worker.call(Open(header, self.settings.restore_if_empty, has_name, self._begun_ms, checks_move))
+        left = self._schedule.moving_from
+        move = left is None, left[0] if left else ""
+        is_new = worker.call(Open(header, self.settings.restore_if_empty, has_name, self._begun_ms, *move))
         if (vanished := position.vanished) is not None and worker.call(Has({vanished})):
             position.destination_returned()
         elif is_new and tip is not None and self._schedule.may_be_mount:

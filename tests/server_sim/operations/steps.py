@@ -1,4 +1,4 @@
-"""Finds the steps of a running command, from what it sends and from the files that it renames or deletes.
+"""Finds the steps of a running command, from what it sends and from the files that it uploads, renames or deletes.
 
 A request is three steps: before it is sent, just after that, and when the command next asks for something. Requests that
 only read are no steps, and neither are repetitions. A request that this module does not know counts as a change.
@@ -6,7 +6,9 @@ only read are no steps, and neither are repetitions. A request that this module 
 
 import os
 import re
+from contextlib import contextmanager
 
+from raftkv.backup.location import LocalDirectory
 from raftkv.codec.handshake import BOOTSTRAP
 from raftkv.server import operator_client
 from tests.server_sim.world import tcp
@@ -16,6 +18,12 @@ _READS = re.compile(
     r"(AUTH|HELLO|PING|SELECT|CLIENT|CLUSTER|COMMAND|ROLE|INFO|TYPE|EXISTS|GET|SCAN|DBSIZE|RAFTKV\.(STATUS|SHARDS|REVISIONS))\b"
     r"|RAFTKV\.SHARD (STATE|CHECK|NODE|USAGE|CLIENTS)|Describe|Read|Check"
 )
+
+
+def _is_temporary(path, directory):
+    """Return whether `path`, which may be relative to the descriptor `directory`, is part of a `temporary_store`."""
+    parent = "" if directory is None else os.readlink(f"/proc/self/fd/{directory}")
+    return bool(re.search(r"/raftkv-\w{8}(/|$)", os.path.join(parent, path)))
 
 
 class Steps:
@@ -33,6 +41,7 @@ class Steps:
         self._watch_requests()
         for name in ("replace", "rename", "unlink", "remove", "rmdir"):
             self._watch_files(name)
+        self._watch_uploads()
 
     def _take(self, step, endpoint=None):
         if step not in self.taken:
@@ -78,11 +87,26 @@ class Steps:
             request = "the release"
         return f"{request} to {endpoint.remote[0]}" if request and not _READS.match(request) else ""
 
+    def _watch_uploads(self):
+        """A new file of a backup is three steps: before it exists, while it is empty, and once it is durable."""
+        create = LocalDirectory._new_file
+
+        @contextmanager
+        def watched(directory, name):
+            take = self._take if self._is_current() else lambda step: None
+            take(f"before creating {name}")
+            with create(directory, name) as file:
+                take(f"before writing {name}")
+                yield file
+            take(f"after writing {name}")
+
+        LocalDirectory._new_file = watched
+
     def _watch_files(self, name):
         change = getattr(os, name)
 
         def watched(path, *arguments, **options):
-            if self._is_current():
+            if self._is_current() and not _is_temporary(path, options.get("dir_fd")):
                 self._take(f"before {name} {os.path.basename(path)}")
             return change(path, *arguments, **options)
 
