@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from operator import methodcaller
+
 import pytest
 
-from raftkv import aio
+from raftkv import ReplicatedDict, aio
 from raftkv.client.protocol import ClientProtocol
 from raftkv.objects import current_reads
 from raftkv.server.local_reads import LocalReader, TransactionReader
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import test_no_op_writes
+from tests.objects.conftest import node_at
 
 
 @plant("no-op-write", by=Checks((test_no_op_writes.test_a_node_that_is_cut_off_does_not_answer,), "without a majority"))
@@ -50,3 +53,21 @@ def a_skipped_addition_overtakes_an_uncertain_write(patch: pytest.MonkeyPatch) -
 def a_node_with_take_over_skips_a_write(patch: pytest.MonkeyPatch) -> None:
     """The reply may then depend on a write that the next instance lacks."""
     patch.setattr(LocalReader, "for_transaction", lambda reader: TransactionReader(reader, reader._replica().machine))
+
+
+def a_missing_item_is_removed() -> None:
+    with node_at(None) as node:
+        test_no_op_writes.test_a_removal_by_name_takes_an_entry_although_it_finds_nothing(
+            node, ReplicatedDict, methodcaller("__delitem__", "b"), in_view=False
+        )
+
+
+@plant("no-op-write", by=Checks((a_missing_item_is_removed,), "skipped"))
+def a_removal_by_name_runs_as_a_read(patch: pytest.MonkeyPatch) -> None:
+    """An undo does not see it, and brings the item back."""
+    delete = ReplicatedDict._delete
+
+    async def if_present(items, key):
+        return await items._has(key) and await delete(items, key)
+
+    patch.setattr(ReplicatedDict, "_delete", if_present)

@@ -16,6 +16,7 @@ from raftkv.errors import InvalidRequest, ReplyError, Unavailable, WatchFailed
 from raftkv.objects.machine.journal import Journal
 from raftkv.slots import slot_of
 from raftkv.tls.authority import node_files, write_new_files
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -243,3 +244,23 @@ def test_tls_two_splits_and_home_down(make_sharded, tmp_path):
     with raftkv.connect(f"raftkvs://{cluster.address('n3')}", tls_ca=ca, timeout=30) as late:
         late.transact(lambda transaction: transaction.add("INCR", HIGH))
         assert late.get(HIGH) == b"2"
+
+
+@pytest.mark.parametrize("name", [LOW, HIGH])
+def test_a_cancelled_get_takes_nothing_later_in_either_group(two_groups, client, name):
+    """A new client begins at its seed's group, and reaches the other one through a second connection."""
+
+    def blocked():
+        return sum(b"blocked_clients:0" not in group.info("clients") for group in client.groups().values())
+
+    async def main():
+        async with raftkv.connect_async(f"raftkv://{two_groups.address('n1')}", timeout=30) as fresh:
+            jobs = raftkv.aio.ReplicatedQueue(fresh, name)
+            getting = asyncio.create_task(jobs.get(timeout=3600))
+            await asyncio.to_thread(wait_until, "the wait", blocked)
+            getting.cancel()
+            await asyncio.to_thread(wait_until, "its withdrawal", lambda: not blocked())
+            await jobs.put(1)
+            assert await jobs.get() == 1
+
+    asyncio.run(main())
