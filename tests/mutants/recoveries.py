@@ -91,8 +91,9 @@ def a_hold_trusts_the_survey(patch):
 def a_hold_replaces_one_that_was_not_seen(patch):
     """Two operators who reach different nodes both take the node that they share.
 
-    The later one would still stop if the backup already showed the other's epoch, so that check is removed too.
+    The later one would still stop if the backup or a former member showed the other's epoch, so those checks go too.
     """
+    an_unlisted_member_is_overlooked(patch)
     patch.setattr("raftkv.server.recovery.epoch.unfenced_voters", lambda configuration, reached: set())
     hold = requests.RecoveryRequests._hold
 
