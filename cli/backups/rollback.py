@@ -12,7 +12,7 @@ import click
 
 from raftkv.backup.archive import list_source
 from raftkv.backup.location import LocalDirectory, Location
-from raftkv.errors import BackupError
+from raftkv.errors import BackupError, Uncertain
 from raftkv.history.moments import localized, shown
 from raftkv.history.protocol import Moment
 from raftkv_cli.backups.location import open_location
@@ -133,4 +133,4 @@ def _check_settled(location: Location, passphrase: bytes | None) -> None:
     try:
         Catalog(location, passphrase).choose()
     except BackupError as error:
-        raise BackupError(f"the rollback is complete, but a restore would fail now: {error}") from error
+        raise Uncertain(f"the rollback is complete, but a restore would fail now: {error}") from error

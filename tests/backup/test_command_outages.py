@@ -94,7 +94,7 @@ def test_a_rollback_that_fails_after_its_commit_says_how_to_check_it(s3, clock):
     before = set(s3.objects)
     refuse(s3, lambda key: any(name.endswith("manifest.json") for name in set(s3.objects) - before) and UNAVAILABLE)
     result = CliRunner().invoke(main, ["backup", "rollback", URL, "--at", "1", "--yes"])
-    assert (result.exit_code, "raftkv backup list" in result.stderr.splitlines()[-1]) == (1, True)
+    assert (result.exit_code, "raftkv backup list" in result.stderr.splitlines()[-1]) == (3, True)
 
 
 def test_each_outage_has_the_whole_limit(s3, clock):

@@ -64,7 +64,7 @@ def test_a_rollback_reports_a_program_that_wrote_during_its_question(backups, mo
 
         write()
         monkeypatch.setattr("click.confirm", write)
-        output = run("rollback", backups, exit_code=1)
+        output = run("rollback", backups, exit_code=3)
     logs = re.findall(r"(?m)^  --log (\S+)", output)
     assert {exported(backups, "--log", log)["orders"] for log in logs} == {"1", "2"}
 
