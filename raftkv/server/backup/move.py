@@ -21,7 +21,7 @@ import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -37,11 +37,23 @@ from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 
 if TYPE_CHECKING:
-    from raftkv.server.backup.service import BackupService
+    from raftkv.continuous.worker import Worker
 
 POLL_MS: Final = 50
 RETRY_MS: Final = 5_000
 """The delay after a location could not be marked."""
+
+
+class Backups(Protocol):
+    """What a move needs of the node's `BackupService`."""
+
+    settings: NodeSettings
+
+    def has_verified_backup(self) -> bool:
+        """Return whether the location in `settings` has all that a restore needs."""
+
+    def new_worker(self, where: str, is_abandoned: Callable[[], bool]) -> Worker:
+        """Return a worker for requests to `where`."""
 
 
 @dataclass
@@ -78,7 +90,7 @@ class BackupMove:
         self,
         own: NodeSettings,
         node: NodeAssembly,
-        backups: BackupService,
+        backups: Backups,
         describe: Callable[[], Source],
         runtime: EventLoopRuntime,
     ) -> None:
