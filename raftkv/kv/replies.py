@@ -24,7 +24,7 @@ distinguish become an array that starts with a tag: 1 `Simple`, 2 `Failure`, 3 l
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import chain
 from typing import Any, NoReturn
 
@@ -159,8 +159,8 @@ def data_bytes(reply: Reply) -> int:
     else:
         size = len(reply.text) if type(reply) is Simple else len(reply.message) if type(reply) is Failure else 0
         return size if size > _LONG_TEXT else 0
-    sizes = map(len, values) if {*map(type, values)} == {bytes} else map(data_bytes, values)
-    return len(values) + sum(sizes)
+    measure: Callable[[Any], int] = len if {*map(type, values)} == {bytes} else data_bytes
+    return len(values) + sum(map(measure, values))
 
 
 _LONG_TEXT = 1024

@@ -8,6 +8,7 @@ import shutil
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 import redis
@@ -135,17 +136,16 @@ def burst(cluster, name, requests):
 
 def wait_for_rest(cluster):
     """Wait until the nodes have nearly stopped using the CPU, but not so long that they disconnect their clients."""
+    began_s, samples = time.monotonic(), []
 
-    def ticks():
+    def rests():
         assert cluster.running() == cluster.names, cluster.logs()
-        fields = [open(f"/proc/{cluster.process(name).pid}/stat").read().split() for name in cluster.names]  # noqa: SIM115
-        return sum(int(each[13]) + int(each[14]) for each in fields)
+        fields = [Path(f"/proc/{cluster.process(name).pid}/stat").read_text().split() for name in cluster.names]
+        now_s, ticks = time.monotonic(), sum(int(each[13]) + int(each[14]) for each in fields)
+        samples.append((now_s, ticks))
+        return now_s - began_s > 8 or any(now_s - then_s > 0.5 and ticks - then < 3 for then_s, then in samples)
 
-    for _ in range(16):
-        before = ticks()
-        time.sleep(0.5)
-        if ticks() - before < 3:
-            return
+    cluster.wait("the nodes to rest", rests)
 
 
 def node_in(cluster, role):
