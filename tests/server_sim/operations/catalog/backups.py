@@ -34,7 +34,7 @@ class Move(Operation, name="backup-move"):
         self.locations, self._counted, self._is_watched = [self.old, self.new], {}, True
         stage.found()
         self.disturb()
-        self._before = _stored(stage.wait(stage.leader))
+        self._before, self._groups = _stored(stage.wait(stage.leader)), [*stage.groups()]
         Fiber(current_process(), self._watch)
         Fiber(current_process(), self._keep_waiting)
 
@@ -110,9 +110,12 @@ class Move(Operation, name="backup-move"):
         if (location := self.new if self._has_moved else self.old) == stage.location:
             stage.restore()
             return
-        is_refused = stage.run("recover", "--yes") == 1 and "has moved" in " ".join(stage.last_output())
-        stage.require(is_refused, LOSES_NOTHING, "`recover` does not refuse the old location")
-        stage.require(stage.run("backup", "restore", location, "--yes") == 0, LOSES_NOTHING, "the restore fails")
+        for options in [("--yes", "--group", group) if group else ("--yes",) for group in self._groups]:
+            is_refused = stage.run("recover", *options) == 1 and "has moved" in " ".join(stage.last_output())
+            stage.require(is_refused, LOSES_NOTHING, "`recover` does not refuse the old location")
+            stage.require(stage.run("backup", "restore", location, *options) == 0, LOSES_NOTHING, "the restore fails")
+        if any(self._groups):
+            stage.require(stage.run("shard", "resume", "--yes") == 0, LOSES_NOTHING, "`shard resume` fails")
 
 
 class MoveBack(Move, name="backup-move-back"):
