@@ -21,11 +21,12 @@ from raftkv.kv.batch import (
     Batch,
     SessionBatch,
 )
+from raftkv.kv.command import Kind, Read, Write
 from raftkv.kv.commands.scripting import StaleDryRun
 from raftkv.kv.commands.sessions import Once, SessionCommand
 from raftkv.kv.commands.short_read import SESSION_BATCH_BYTES, ShortRead, apply_if_short
 from raftkv.kv.commands.strings import Set
-from raftkv.kv.commands.table import Kind, Read, Write, decode_applied
+from raftkv.kv.commands.table import decode_applied
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.cost_limits import LONG_BYTES
 from raftkv.kv.deferral import DEFERRED, EntryCapacity, is_unconditional

@@ -45,10 +45,10 @@ from raftkv.kv.batch import (
 )
 from raftkv.kv.cleanup_debt import NO_DEBT, decode_debt, encode_debt
 from raftkv.kv.cluster_settings import SETTINGS_ROW, decode_settings, encode_settings
+from raftkv.kv.command import Command, Kind, Read
 from raftkv.kv.command_loop import ApplyPhase as ApplyPhase
 from raftkv.kv.command_loop import run_commands
 from raftkv.kv.commands.strings import Get, RewrittenBytes
-from raftkv.kv.commands.table import Command, Kind, Read
 from raftkv.kv.coordination import expiry as coordination
 from raftkv.kv.coordination import history as registry_history
 from raftkv.kv.coordination import timers

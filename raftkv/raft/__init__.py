@@ -100,38 +100,9 @@ from typing import TYPE_CHECKING
 from raftkv._lazy import lazy_exports
 
 if TYPE_CHECKING:
-    from raftkv.raft.changes import Change
-    from raftkv.raft.config import Config
-    from raftkv.raft.messages import Message
     from raftkv.raft.node import Raft
-    from raftkv.raft.ready import Ready, Role
-    from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta, Stored
+    from raftkv.raft.ready import Role
 else:
-    __getattr__, __dir__ = lazy_exports(
-        __name__,
-        {
-            "changes": "Change",
-            "config": "Config",
-            "messages": "Message",
-            "node": "Raft",
-            "ready": "Ready Role",
-            "types": "Configuration Entry EntryId EntryKind HardState Member SnapshotMeta Stored",
-        },
-    )
+    __getattr__, __dir__ = lazy_exports(__name__, {"node": "Raft", "ready": "Role"})
 
-__all__ = [
-    "Change",
-    "Config",
-    "Configuration",
-    "Entry",
-    "EntryId",
-    "EntryKind",
-    "HardState",
-    "Member",
-    "Message",
-    "Raft",
-    "Ready",
-    "Role",
-    "SnapshotMeta",
-    "Stored",
-]
+__all__ = ["Raft", "Role"]

@@ -23,8 +23,9 @@ from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.raft.types import NodeId
 from raftkv.recovery.log_repair import Ending, Repair
 from raftkv.server.http import AdminPages, AdminServer, Check
+from raftkv.server.peer_connection import NodeInfo
 from raftkv.server.peer_host import StartingHost
-from raftkv.server.peer_transport import NodeInfo, PeerNetwork
+from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.storage.wal.corrupt_log import CorruptLog

@@ -9,10 +9,11 @@ from __future__ import annotations
 from raftkv.codec.resp import encode_replies as encode_resp
 from raftkv.errors import InvariantBroken, ProtocolError, StateDamaged, UnknownFormat
 from raftkv.kv.batch import Batch, SessionBatch, decode_batch, encode_batch
+from raftkv.kv.command import Kind
 from raftkv.kv.commands.bitmaps import SetBit
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.strings import MAX_STRING_BYTES, SetRange
-from raftkv.kv.commands.table import Command, Kind, decode_logged, encode_commands
+from raftkv.kv.commands.table import Command, decode_logged, encode_commands
 from raftkv.kv.replies import OK, Failure, Reply, decode_replies, encode_replies
 from raftkv.kv.state_machine import KvMachine
 from tests.fuzz.checks import bounded, expect

@@ -7,8 +7,9 @@ in the `requests` target, no framing is in the way, so most mutations reach a pa
 from collections import Counter
 
 from raftkv.codec.resp import encode_replies
-from raftkv.kv.commands.table import CommandError, decode_logged, encode_commands, parse_request
+from raftkv.kv.commands.table import decode_logged, encode_commands, parse_request
 from raftkv.kv.execute import INTERNAL_ERROR
+from raftkv.kv.replies import CommandError
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 from tests.kv.driver import Driver

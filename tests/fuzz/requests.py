@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, whole_requests
-from raftkv.kv.commands.table import CommandError, Kind, decode_logged, encode_commands, may_enter_log, parse_request
-from raftkv.kv.replies import Failure
+from raftkv.kv.command import Kind
+from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_log, parse_request
+from raftkv.kv.replies import CommandError, Failure
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
 from tests.router.harness import RouterHarness

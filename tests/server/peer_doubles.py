@@ -13,8 +13,9 @@ import structlog
 from raftkv.codec.frames import FrameDecoder, FrameSender, Payload
 from raftkv.codec.handshake import KIND_MESSAGE, NONCE_BYTES, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.peer_messages import PeerMessage, SnapshotChunk, encode_message, stream_of
+from raftkv.server.peer_connection import NodeInfo
 from raftkv.server.peer_host import StartingHost
-from raftkv.server.peer_transport import NodeInfo, PeerNetwork
+from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address
 from tests.server.journal import Journal
 

@@ -30,7 +30,7 @@ from raftkv.codec.peer_messages import (
 from raftkv.raft.messages import Heartbeat, InstallSnapshot
 from raftkv.raft.types import SnapshotMeta
 from raftkv.server import peer_connection, peer_link, peer_transport
-from raftkv.server.peer_transport import SILENCE_SECONDS, NodeInfo
+from raftkv.server.peer_connection import SILENCE_SECONDS, NodeInfo
 from raftkv.server.settings import Address
 from tests.server.conftest import Run
 from tests.server.peer_doubles import NOWHERE, SECRET, Node, Proxy, Stranger, chunk, close, cluster, facts, slow_peer

@@ -10,7 +10,8 @@ from fractions import Fraction
 
 import pytest
 
-from raftkv.kv.commands.table import SPECS, Kind
+from raftkv.kv.command import Kind
+from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from tests.kv.commands.floats import FLOATS, near

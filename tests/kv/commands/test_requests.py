@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftkv.errors import InvariantBroken, ProtocolError
 from raftkv.kv.algorithms.cursor import MAX_PATTERN_BYTES
-from raftkv.kv.command import MAX_KEY_BYTES, ConnectionCommand, Read, Write
+from raftkv.kv.command import MAX_KEY_BYTES, ConnectionCommand, Kind, Read, Write
 from raftkv.kv.commands import bitmaps, generic, lcs
 from raftkv.kv.commands import strings as string_commands
 from raftkv.kv.commands.bitmaps import CombineBits, CountBits, FindBit, GetBit, SetBit
@@ -58,19 +58,21 @@ from raftkv.kv.commands.strings import (
     SetRange,
     SetWith,
 )
-from raftkv.kv.commands.table import (
-    SPECS,
-    CommandError,
-    Kind,
-    decode_logged,
-    encode_commands,
-    find_spec,
-    keys_of,
-    parse_request,
-)
+from raftkv.kv.commands.table import SPECS, decode_logged, encode_commands, find_spec, keys_of, parse_request
 from raftkv.kv.commands.unsupported import UNSUPPORTED
 from raftkv.kv.keyspace import Changes, Keyspace
-from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pairs, Reply, SetReply, Simple, decode_replies, encode_replies
+from raftkv.kv.replies import (
+    NO_ARRAY,
+    OK,
+    CommandError,
+    Failure,
+    Pairs,
+    Reply,
+    SetReply,
+    Simple,
+    decode_replies,
+    encode_replies,
+)
 from tests.documents.commands_table import OF_REDIS
 from tests.kv.driver import arguments, empty_store
 from tests.scale import scaled

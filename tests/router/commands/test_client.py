@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.codec.resp import encode_replies
 from raftkv.kv.replies import MUTED, OK, Failure, Simple, Verbatim
-from raftkv.router import SocketFacts
+from raftkv.router.interfaces import SocketFacts
 from tests.router.commands.client_list import listed
 from tests.router.harness import RouterHarness
 

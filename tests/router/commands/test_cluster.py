@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from raftkv.kv.replies import Failure, Reply, Verbatim
 from raftkv.raft.ready import Role
-from raftkv.router import NodeFacts, PeerFacts
 from raftkv.router.frontend.commands.cluster import node_id, slot_of
 from raftkv.router.frontend.commands.sentinel import ELECTION_WAIT_MS
+from raftkv.router.interfaces import NodeFacts, PeerFacts
 from tests.router.harness import RouterHarness
 
 PEERS = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.kv.replies import OK, Simple, Verbatim
-from raftkv.router import NodeFacts
+from raftkv.router.interfaces import NodeFacts
 from tests.router.harness import RouterHarness
 
 

@@ -7,8 +7,8 @@ import pytest
 from raftkv.errors import InvalidSettings
 from raftkv.kv.replies import MUTED, OK, Failure, Reply, Simple
 from raftkv.raft.ready import Role
-from raftkv.router import RouterSettings
 from raftkv.router.frontend import local_dispatch
+from raftkv.router.interfaces import RouterSettings
 from raftkv.router.overload.control import OVERLOADED
 from raftkv.router.overload.limits import ARGUMENT_BYTES
 from raftkv.router.replicated import read_execution
