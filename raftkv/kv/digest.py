@@ -107,11 +107,6 @@ class Verdict(Struct, frozen=True):
     index: int
     wrong: tuple[str, ...]
 
-    @property
-    def decided(self) -> bool:
-        """Whether a majority agrees."""
-        return bool(self.wrong)
-
 
 def verdict(reports: Mapping[str, Sequence[Pair]], members: Sequence[str]) -> Verdict | None:
     """Compare the digests that nodes have reported.

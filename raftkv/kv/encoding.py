@@ -198,12 +198,6 @@ def field_expiry_key(due_ms: int, key: bytes) -> bytes:
     return FIELD_EXPIRIES + _u64.pack(due_ms) + key
 
 
-def decode_expiry_key(row: bytes) -> tuple[int, bytes]:
-    """Return (due_ms, key) from a row key of either expiry index."""
-    due_ms: int = _u64.unpack_from(row, 1)[0]
-    return due_ms, row[9:]
-
-
 def deletion_key(key: bytes) -> bytes:
     """Return the row key that records the last deletion in the hash bucket of `key`."""
     return b"d" + xxh3_64_digest(key)[:2]

@@ -1,6 +1,6 @@
 """The founding id, which distinguishes a cluster from every other that was formed with the same settings.
 
-The entry that raises a cluster to `FOUNDING_VERSION` stores the id in the state, where it never changes. A new cluster
+The first entry whose rules have `stores_founding_id` stores the id in the state, where it never changes. A new cluster
 gets it with its first batch, and an older one when it is upgraded.
 
 The id is a hash of that entry's position and of the configuration, which holds the members' random incarnations. It
@@ -12,9 +12,6 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
-from raftkv.kv.versions.rules import RULES
-
-FOUNDING_VERSION: Final = min(version for version, rules in RULES.items() if rules.stores_founding_id)
 FOUNDING_BYTES: Final = 16
 
 

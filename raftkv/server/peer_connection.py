@@ -73,7 +73,6 @@ class NodeInfo(Struct, frozen=True, kw_only=True):
     first_cluster_id: bytes = b""
     sentinel_address: str = ""
     spares_leader: bool = False
-    is_initial_member: bool = False
     is_ephemeral: bool = False
     is_reader: bool = False
 

@@ -161,7 +161,6 @@ class Cluster:
         self.faults = FaultScheduler(seed, self.swarm, self.schedule, self.network, self.machines, self.trace, probes)
         self.workload.nodes = self
         self.recovery_ms = 0
-        self.faults_began_ms = 0
         by_name = {node.name: node for node in self.machines}
         probes.is_alive = lambda name: by_name[name].alive
         probes.is_sending = lambda name: by_name[name].replica._sender.floor is not None
@@ -209,7 +208,6 @@ class Cluster:
         if self.swarm.formed:
             while self.schedule.now_us < FORMING_MS * 1_000 and not self.checker.formed:
                 self.schedule.step()
-        self.faults_began_ms = self.schedule.now_us // 1_000
         self._begin_programs()
         self.faults.begin(self.planned_faults)
         fault_phase_ms = (
@@ -351,21 +349,6 @@ def simulate(cluster: Cluster) -> PassedSeed | Violation:
             failed = Violation("no failure", f"{type(error).__name__}: {error}")
             failed.__cause__ = error
             return failed
-
-
-def run_seed(seed: int, run: Run | None = None) -> PassedSeed:
-    """Simulate `seed`.
-
-    Raises:
-        Violation: A rule was broken. The message ends with the seed and the most recent events.
-    """
-    cluster = Cluster(seed, run or Run())
-    result = simulate(cluster)
-    if isinstance(result, Violation):
-        raise Violation(
-            result.rule, f"{result.what}\nin seed {seed}, after these events:\n{cluster.trace.text()}"
-        ) from result
-    return result
 
 
 @contextlib.contextmanager

@@ -44,7 +44,7 @@ from raftkv.sim.env.clock import Schedule
 class Violation(Exception):
     """The simulated cluster broke the safety or liveness property named by `rule`.
 
-    `what` describes the failure. `run_seed` appends the seed and the most recent events.
+    `what` describes the failure.
     """
 
     def __init__(self, rule: str, what: str) -> None:

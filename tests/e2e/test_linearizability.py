@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.checkers.linearizability import Call, Verdict, overall
+from raftkv.sim.checkers.linearizability import Call, Verdict
 from raftkv_cli.chaos import fsync_fault
 from raftkv_cli.chaos.history import check_keys
 from raftkv_cli.chaos.nemesis import Action, Kind
@@ -18,6 +18,7 @@ from raftkv_cli.chaos.phases import Settings
 from raftkv_cli.chaos.run import HISTORY_FILE, Run
 from raftkv_cli.devcluster.writers import TIMEOUT_SECONDS
 from raftkv_cli.polling import wait_until
+from tests.sim.checkers.verdicts import overall
 
 KINDS = (Kind.KILL_LEADER, Kind.PAUSE_FOLLOWER, Kind.ISOLATE_LEADER, Kind.PAUSE_LEADER, Kind.LOSE_STATE, Kind.KILL_ALL)
 KILLED = Action(Kind.KILL_ALL, 1, 1.0, 1.2)

@@ -138,6 +138,4 @@ def test_the_minority_is_wrong(
 ) -> None:
     """A member has diverged from the first index at which it differs from a majority. Silent members count towards
     the total; learners do not."""
-    given_verdict = verdict(reports, members.split())
-    assert given_verdict == expected
-    assert expected is None or expected.decided == bool(expected.wrong)
+    assert verdict(reports, members.split()) == expected

@@ -35,7 +35,7 @@ class Cluster:
     def start(self, *names):
         for name in names:
             self.clocks[name] = LogClock(name)
-            self.clocks[name].keep(VOTERS)
+            self.clocks[name].follow(lambda: VOTERS)
         self.exchange()
 
     def exchange(self, delay_ms=0):
@@ -119,7 +119,7 @@ def test_the_clock_of_an_older_term_does_not_make_up_for_uncounted_downtime():
     for name in ("n1", "n2"):
         cut_off.observe(name, NOW + cluster.true_ms + cluster.wrong_ms[name], cluster.mono_ms("n3"))
     cluster.clocks["n3"] = cut_off
-    cut_off.keep(("n1", "n2"))
+    cut_off.follow(lambda: ("n1", "n2"))
     assert cluster.elect("n3")
     assert cluster.write() == 0
 

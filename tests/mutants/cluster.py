@@ -21,7 +21,7 @@ from raftkv.kv.commands import hashes, lists, sets
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.digest import Pair, Verdict, verdict
-from raftkv.kv.encoding import EXPIRIES, STATE_ROW, VALUES, VALUES_END, decode_expiry_key, expiry_key, value_key
+from raftkv.kv.encoding import EXPIRIES, STATE_ROW, VALUES, VALUES_END, expiry_key, value_key
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
 from raftkv.kv.sessions import SessionChanges, Sessions
@@ -510,7 +510,7 @@ def a_stale_expiry_row_deletes_its_key(patch: pytest.MonkeyPatch) -> None:
 
     def delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int = 256) -> None:
         for name, _ in rows.scan(EXPIRIES, expiry_key(changes.clock_ms, b""), limit=limit):
-            changes.put_row(value_key(decode_expiry_key(name)[1]), None)
+            changes.put_row(value_key(name[len(expiry_key(0, b"")) :]), None)
             changes.put_row(name, None)
 
     patch.setattr(machine_module, "delete_due", delete_due)

@@ -292,7 +292,7 @@ def _clock_of(leader: str, log_ms: int) -> LogClock:
     clock = LogClock(leader)
     for node, wall_ms in (("n1", START_MS + YEAR_MS), ("n2", START_MS), ("n3", START_MS)):
         clock.observe(node, wall_ms, 0)
-    clock.keep(("n1", "n2", "n3"))
+    clock.follow(lambda: ("n1", "n2", "n3"))
     assert clock.start(1, log_ms, NO_OFFSETS, 0, log_is_applied=True)
     return clock
 

@@ -21,7 +21,7 @@ from typing import Protocol
 import pytest
 
 from raftkv.errors import RaftkvError
-from raftkv.sim.cluster import PassedSeed, Run, run_seed
+from raftkv.sim.cluster import PassedSeed, Run
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.faults.scheduler import FaultScheduler
 from raftkv.sim.shards.cluster import SplitCluster
@@ -30,6 +30,7 @@ from raftkv.sim.trace import Violation
 from tests.fuzz import engine
 from tests.fuzz.targets import TARGETS
 from tests.router.cluster import Cluster, random_schedule
+from tests.sim.one_seed import run_seed
 
 MAX_EXAMPLES = 500
 """A mutant that is not found within this many examples counts as not caught."""

@@ -26,7 +26,7 @@ from raftkv.recovery.startup import (
 )
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
-from raftkv.storage.identity import Identity, create_identity
+from raftkv.storage.identity import Identity, create_identity, identity_exists
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
@@ -39,7 +39,7 @@ IDENTITY = Identity(b"c" * 16, "test", "n1", 7, 0, MEMBERS)
 
 def _open(disk: SimDisk) -> tuple[Wal, KvMachine, StateDirectory]:
     wal = Wal.open(disk, WalSettings(segment_bytes=64 << 10))
-    if wal.recovered.created:
+    if not identity_exists(disk):
         create_identity(disk, IDENTITY)
     state = StateDirectory(disk, ModelEngine(disk), snapshot_meta_of)
     return wal, KvMachine(state.store), state

@@ -208,7 +208,7 @@ def test_whether_a_copy_is_the_only_one() -> None:
     alone, members = Configuration((Member("n1", 1),), ("n1",)), (Member("n1", 1), Member("n2", 2))
     two, joining = Configuration(members, ("n1", "n2")), Configuration(members, ("n1",), learners=("n2",))
     leaving = Configuration(members, ("n1",), outgoing=("n1", "n2"))
-    log = RecoveredLog(HardState(), SnapshotMeta(5, 1, alone), EntryId(5, 1), (), (), (), 5, None, False)
+    log = RecoveredLog(HardState(), SnapshotMeta(5, 1, alone), EntryId(5, 1), (), (), (), 5, None)
     assert is_only_copy(log, "n1")
     assert not is_only_copy(log, "n2")
     assert not is_only_copy(structs.replace(log, snapshot=SnapshotMeta(0, 0, alone)), "n1")

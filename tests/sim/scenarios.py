@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from raftkv.raft.config import Config
 from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.router.interfaces import RouterSettings
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.environment import Tuning
 from raftkv.sim.node import SimNode
@@ -15,6 +15,7 @@ from raftkv.sim.swarm import Rates, Swarm, with_resenders
 from raftkv.sim.trace import Violation
 from raftkv.sim.workloads.clients import Load
 from raftkv.storage.wal.wal import WalSettings
+from tests.sim.one_seed import run_seed
 
 TUNING = Tuning(
     config=Config(election_ticks=8, heartbeat_ticks=2, lease_ticks=7, max_append_bytes=4_096, window_entries=32),

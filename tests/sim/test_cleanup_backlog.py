@@ -6,8 +6,9 @@ import pytest
 
 from raftkv.kv import expiry, index_sweep, state_machine
 from raftkv.kv.coordination import expiry as timers
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import PlanSubset
+from tests.sim.one_seed import run_seed
 
 
 @pytest.mark.long

@@ -8,9 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.membership.autopilot import AutopilotSettings
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.swarm import Rates, draw_swarm
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import SWARM, TUNING, swarm_with
 
 _LIGHT_LOAD = replace(SWARM.load, clients=2, think_us=(20_000, 200_000))

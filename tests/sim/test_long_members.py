@@ -5,8 +5,9 @@ from unittest.mock import Mock
 import pytest
 
 from raftkv.kv.types import long_members, zset
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from tests.mutants import scenarios
+from tests.sim.one_seed import run_seed
 
 
 @pytest.mark.long

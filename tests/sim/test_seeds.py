@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import PlanSubset, stream
 from raftkv.sim.swarm import draw_base_swarm, draw_steady_swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.mutants.cluster import queued_writes_are_reported_durable
 from tests.scale import scaled
+from tests.sim.one_seed import run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
 PAST = [

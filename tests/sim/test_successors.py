@@ -3,9 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.swarm import Rates, draw_swarm
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import COMPACTING, SWARM, swarm_with
 
 _SHORT = replace(

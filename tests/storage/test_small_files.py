@@ -136,11 +136,10 @@ def test_a_crash_while_the_identity_is_created_leaves_all_of_it_or_none() -> Non
             wal = Wal.open(disk, SMALL)
             found = load_identity(disk)
             assert found in (None, IDENTITY)
-            assert wal.recovered.created == (found is None)
             if found is None:
                 create_identity(disk, IDENTITY)
             wal.close()
-            assert Wal.open(disk, SMALL).recovered.created is False
+            assert (Wal.open(disk, SMALL).last_index, load_identity(disk)) == (0, IDENTITY)
 
 
 @pytest.mark.parametrize("epoch", [0, 1])

@@ -247,15 +247,6 @@ def check_by_key[State: Hashable](
     return {key: check(part, model, max_visited) for key, part in parts.items()}
 
 
-def overall(findings: Iterable[Finding]) -> Verdict:
-    """Combine the findings of all keys. A failed key takes precedence over an undecided one."""
-    verdicts = {finding.verdict for finding in findings}
-    for verdict in (Verdict.NOT_LINEARIZABLE, Verdict.UNDECIDED):
-        if verdict in verdicts:
-            return verdict
-    return Verdict.LINEARIZABLE
-
-
 class StringKey:
     """The model of one string key.
 

@@ -169,7 +169,6 @@ class OpenedLog(Struct):
     index: LogIndex
     position: Position
     tail: tuple[Entry, ...]
-    created: bool
     skipped_corruption: tuple[str, ...] = ()
 
 
@@ -198,7 +197,7 @@ def open_log(disk: Disk, settings: WalSettings) -> OpenedLog:
         disk.unlink(SPARE_PATH)  # after a crash it may not be blank on the disk
     files: dict[int, File] = {}
     try:
-        return _Replay(disk, settings, files, created=action is DirectoryAction.OPEN_NEW).run()
+        return _Replay(disk, settings, files).run()
     except BaseException:
         for file in files.values():
             file.close()
@@ -209,7 +208,7 @@ def survey_log(disk: Disk, settings: WalSettings) -> Survey:
     """Read a log for which `open_log` raised `LogCorrupt`, without modifying it. Other errors are as there."""
     files: dict[int, File] = {}
     try:
-        return _Replay(disk, settings, files, created=False).survey()
+        return _Replay(disk, settings, files).survey()
     except BaseException:
         for file in files.values():
             file.close()
@@ -247,7 +246,7 @@ def _create(disk: Disk, settings: WalSettings) -> OpenedLog:
     store_manifest(disk, MANIFEST_PATH, manifest)
     index = LogIndex(SnapshotMeta(), origin)
     index.add_segment(1)
-    return OpenedLog(hard_state, manifest, {1: file}, index, Position(DATA_OFFSET, 0, 0, 0, True), (), created=True)
+    return OpenedLog(hard_state, manifest, {1: file}, index, Position(DATA_OFFSET, 0, 0, 0, True), ())
 
 
 def _manifest_status(disk: Disk) -> FileStatus:
@@ -323,11 +322,10 @@ class _ReadResult(Struct):
 class _Replay:
     """One attempt to open an existing log."""
 
-    def __init__(self, disk: Disk, settings: WalSettings, files: dict[int, File], created: bool) -> None:
+    def __init__(self, disk: Disk, settings: WalSettings, files: dict[int, File]) -> None:
         self._disk = disk
         self._settings = settings
         self._files = files
-        self._created = created
         self._manifest = load_manifest(disk, MANIFEST_PATH)
         self._index = LogIndex(SnapshotMeta(), EntryId(0, 0))
         self._tail: deque[Entry] = deque()
@@ -354,14 +352,7 @@ class _Replay:
         damages = [(segment_path(LOG_DIRECTORY, bad.segment), bad.corruption.damage) for bad in self._corrupt_batches]
         skipped_corruption = tuple([f"{path} at offset {damage.offset}: {damage.what}" for path, damage in damages])
         return OpenedLog(
-            hard_state,
-            self._manifest,
-            self._files,
-            self._index,
-            position,
-            tuple(self._tail),
-            self._created,
-            skipped_corruption,
+            hard_state, self._manifest, self._files, self._index, position, tuple(self._tail), skipped_corruption
         )
 
     def _trim_closed_segments(self) -> None:

@@ -7,10 +7,11 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.sim.checkers.linearizability import Call, Finding, Verdict, overall
+from raftkv.sim.checkers.linearizability import Call, Finding, Verdict
 from raftkv_cli.chaos.history import Keys, RecordingClient, RecordingClients, check_keys
 from raftkv_cli.polling import wait_until
 from tests.cli.fake_node import FakeNode, bulk
+from tests.sim.checkers.verdicts import overall
 
 OPERATIONS = 1_500
 

@@ -12,9 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.sim.checkers.linearizability import UNKNOWN, Call, StringKey, Verdict, check, check_by_key, overall
+from raftkv.sim.checkers.linearizability import UNKNOWN, Call, StringKey, Verdict, check, check_by_key
 from tests import vectors
 from tests.scale import scaled
+from tests.sim.checkers.verdicts import overall
 
 VECTORS = vectors.VECTORS / "porcupine"
 

@@ -12,12 +12,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.errors import Corrupt
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.swarm import Rates
 from raftkv.sim.sweeps.corruption import TUNING, Grid, GridNode, GridReport, Trial, run_grid
 from raftkv.storage.wal.corrupt_log import CorruptLog
 from raftkv.storage.wal.wal import Wal
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import COMPACTING, swarm_with
 from tests.sim.scenarios import TUNING as DEFAULT_TUNING
 

@@ -5,8 +5,9 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.swarm import Rates, with_caches
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import swarm_with
 
 

@@ -11,10 +11,11 @@ from raftkv.client import protocol as core_module
 from raftkv.client.options import SessionIndex, View, reads_request
 from raftkv.client.retry import Call
 from raftkv.errors import RaftkvError
-from raftkv.sim.cluster import Cluster, Run, run_seed, simulate
+from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.swarm import Rates
 from raftkv.sim.trace import Violation
 from raftkv.sim.workloads import client_library as library_module
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import LIBRARIES, first_violation
 
 SEEDS = 30

@@ -5,9 +5,10 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.cluster import Cluster, PassedSeed, Run, run_seed, simulate
+from raftkv.sim.cluster import Cluster, PassedSeed, Run, simulate
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.swarm import Rates, draw_swarm
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import COMPACTING, SWARM
 
 QUIET = replace(SWARM, coordination=True, load=replace(SWARM.load, clients=1, think_us=(100_000, 400_000)))

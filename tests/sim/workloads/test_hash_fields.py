@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from raftkv.kv import expiry
 from raftkv.kv.types import hash_set
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.workloads import hashes_and_sets
 from tests.mutants.scenarios import ISOLATIONS
+from tests.sim.one_seed import run_seed
 
 
 @pytest.mark.long

@@ -3,8 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.swarm import Rates
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import swarm_with
 
 NOTIFIED = replace(swarm_with(Rates(kill=700, partition=700), fault_phase_ms=1_500), notifications=True)

@@ -4,8 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.kv.commands.geo import AddPlaces
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
 from raftkv.sim.swarm import Rates
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import swarm_with
 
 

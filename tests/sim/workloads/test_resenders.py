@@ -2,7 +2,8 @@
 
 import pytest
 
-from raftkv.sim.cluster import Run, run_seed
+from raftkv.sim.cluster import Run
+from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import PAUSED_RESENDS, RESENDS
 
 

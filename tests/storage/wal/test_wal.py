@@ -28,17 +28,13 @@ def opened() -> Driver:
     return driver
 
 
-def test_a_new_log_is_empty_and_says_that_it_was_created() -> None:
-    """Until an identity is written the directory counts as new, also after a restart."""
+def test_a_new_log_is_empty() -> None:
+    """It also opens again before an identity is written."""
     disk = SimDisk(random.Random(1))
     wal = Wal.open(disk, SMALL)
-    assert wal.recovered.created
     assert (wal.first_index, wal.last_index, wal.hard_state, wal.size_bytes) == (1, 0, HardState(), 0)
     wal.close()
-    assert Wal.open(disk, SMALL).recovered.created
-    driver = opened()
-    driver.reopen()
-    assert not driver.wal.recovered.created
+    assert Wal.open(disk, SMALL).last_index == 0
 
 
 def test_reads_are_bounded_by_bytes_and_give_at_least_one_entry() -> None:
