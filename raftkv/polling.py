@@ -9,7 +9,11 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio
 
 
 def sleep(seconds: float) -> None:
@@ -47,3 +51,12 @@ def polling_thread(probe: Callable[[], None], interval_s: float, name: str) -> I
     finally:
         stop.set()
         thread.join(interval_s)
+
+
+async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> None:
+    """Return when `event` is set, or after `timeout_s` seconds."""
+    import asyncio  # a blocking client does not need it
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()

@@ -37,6 +37,12 @@ def integer(data: bytes) -> int:
     return fail(NOT_AN_INTEGER) if number is None else number
 
 
+def integer_at_least(data: bytes, least: int, message: str) -> int:
+    """Parse a 64-bit integer of at least `least`, or raise `CommandError` with `message`."""
+    number = parse_integer(data)
+    return fail(message) if number is None or number < least else number
+
+
 def cursor(data: bytes) -> int:
     """Parse a scan cursor, or raise `CommandError`. Like C's strtoul, this accepts a sign and leading zeros."""
     if not data:

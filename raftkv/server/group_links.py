@@ -8,7 +8,6 @@ messages cannot delay the others.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import Final
 
@@ -16,6 +15,7 @@ from raftkv.codec.frames import Stream
 from raftkv.codec.group_messages import GroupMessage, Relay, encode_group_message
 from raftkv.codec.handshake import KIND_GROUP_MESSAGE, Hello
 from raftkv.errors import InvalidSettings
+from raftkv.polling import wait_for_event
 from raftkv.server.peer_connection import MAX_PUBSUB_BACKLOG_BYTES, Dialed
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address
@@ -86,9 +86,7 @@ class GroupLinks:
             link.ended, link.reason = True, str(error)
         while not link.ended and (link.was_used or link.sender):
             link.was_used = False
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(IDLE_SECONDS):
-                    await link.done.wait()
+            await wait_for_event(link.done, IDLE_SECONDS)
         if link.hello is not None:
             self._failures.pop(address, None)
         elif self._failures.get(address) != link.reason:

@@ -1,4 +1,4 @@
-"""A thread pool that keeps working while the interpreter exits.
+"""A thread pool that keeps working while the interpreter exits, and single threads for which the exit does not wait.
 
 `ThreadPoolExecutor` refuses work once the main thread has ended, but an embedded node must still serve the program's
 other threads and its `atexit` handlers. Some Python versions cannot start a thread by then, so all start in advance.
@@ -7,6 +7,7 @@ other threads and its `atexit` handlers. Some Python versions cannot start a thr
 from __future__ import annotations
 
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 
@@ -43,3 +44,18 @@ class ThreadPool:
         while (job := self._jobs.get()) is not None:
             job()
             del job  # an idle thread must not keep the job's data alive
+
+
+def start_in_thread[Result](work: Callable[[], Result], name: str) -> Future[Result]:
+    """Start `work` in a `NodeThread` for which the exit does not wait. The future of its result cannot be cancelled."""
+    future: Future[Result] = Future()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except BaseException as error:
+            future.set_exception(error)
+
+    NodeThread(target=run, name=name, daemon=True).start()
+    return future

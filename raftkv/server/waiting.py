@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -11,6 +10,7 @@ from raftkv.codec.meeting import holding
 from raftkv.codec.status import NodeStatus
 from raftkv.events import EventLogger
 from raftkv.membership.join import Holder
+from raftkv.polling import wait_for_event
 from raftkv.raft.node import Raft
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
@@ -157,9 +157,7 @@ async def log_while_leaderless(raft: Raft, reason: Callable[[], str], stop: asyn
     """Log each change of `reason` once the node has had no leader for a moment. Return when `stop` is set."""
     logged, had_leader = "", False
     while True:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LOG_DELAY_SECONDS):
-                await stop.wait()
+        await wait_for_event(stop, LOG_DELAY_SECONDS)
         if stop.is_set():
             return
         if had_leader:

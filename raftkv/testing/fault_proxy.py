@@ -37,6 +37,7 @@ from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, Hello
 from raftkv.errors import ProtocolError
 from raftkv.net.addresses import Address
+from raftkv.polling import wait_for_event
 from raftkv.server.tls import NodeTls
 
 Pair = tuple[str, str]
@@ -96,9 +97,7 @@ class _Path:
         """Wait until `size` bytes that were received at loop time `arrived` may be forwarded."""
         loop = asyncio.get_running_loop()
         while (wait := self._wait_s(arrived, loop.time())) > 0:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(None if wait == math.inf else wait):
-                    await self._changed.wait()
+            await wait_for_event(self._changed, None if wait == math.inf else wait)
         rates = [each.bytes_per_second for each in self._impairments if each.bytes_per_second is not None]
         if rates:
             self._free_at = max(self._free_at, loop.time()) + size / min(rates)

@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
-from raftkv.kv.arguments import INT64_MAX, NOT_AN_INTEGER, SYNTAX_ERROR, integer, parse_integer
+from raftkv.kv.arguments import INT64_MAX, NOT_AN_INTEGER, SYNTAX_ERROR, integer, integer_at_least, parse_integer
 from raftkv.kv.command import Command, Read, Trait, Write
 from raftkv.kv.commands.declaration import NO_KEYS, TWO_KEYS, Family
 from raftkv.kv.encoding import LIST
@@ -334,12 +334,6 @@ FAMILY.declare(
 )
 
 
-def count_of(data: bytes, least: int, message: str) -> int:
-    """Parse an integer of at least `least`, or fail with `message`."""
-    number = parse_integer(data)
-    return fail(message) if number is None or number < least else number
-
-
 def _parse_push(left: bool, only_existing: bool = False) -> Callable[[Sequence[bytes]], Command]:
     return lambda args: ListPush(args[1], tuple(args[2:]), left, only_existing)
 
@@ -388,7 +382,7 @@ def _parse_pop(left: bool) -> Callable[[Sequence[bytes]], Command]:
             fail(f"wrong number of arguments for '{'lpop' if left else 'rpop'}' command")
         if len(args) == 2:
             return ListPop(args[1], left)
-        return ListPop(args[1], left, count_of(args[2], 0, "value is out of range, must be positive"))
+        return ListPop(args[1], left, integer_at_least(args[2], 0, "value is out of range, must be positive"))
 
     return parse
 
@@ -421,7 +415,7 @@ FAMILY.declare(
 
 def parse_pop_first(args: Sequence[bytes]) -> ListPopFirst:
     """Parse the arguments of LMPOP, starting at `numkeys`."""
-    number = count_of(args[0], 1, "numkeys should be greater than 0")
+    number = integer_at_least(args[0], 1, "numkeys should be greater than 0")
     if number + 1 >= len(args):
         fail(SYNTAX_ERROR)
     left = parse_side(args[number + 1])
@@ -430,7 +424,7 @@ def parse_pop_first(args: Sequence[bytes]) -> ListPopFirst:
         return ListPopFirst(tuple(args[1 : number + 1]), left, 1)
     if len(options) == 1 or options[0].upper() != b"COUNT":
         fail(SYNTAX_ERROR)
-    count = count_of(options[1], 1, "count should be greater than 0")
+    count = integer_at_least(options[1], 1, "count should be greater than 0")
     if len(options) > 2:
         fail(SYNTAX_ERROR)
     return ListPopFirst(tuple(args[1 : number + 1]), left, count)
@@ -597,9 +591,9 @@ def _parse_find(args: Sequence[bytes]) -> Command:
         if option not in (b"RANK", b"COUNT", b"MAXLEN") or at + 1 == len(args):
             fail(SYNTAX_ERROR)
         if option == b"COUNT":
-            count = count_of(args[at + 1], 0, "COUNT can't be negative")
+            count = integer_at_least(args[at + 1], 0, "COUNT can't be negative")
         elif option == b"MAXLEN":
-            most = count_of(args[at + 1], 0, "MAXLEN can't be negative")
+            most = integer_at_least(args[at + 1], 0, "MAXLEN can't be negative")
         else:
             rank = integer(args[at + 1])
             if not rank:

@@ -18,7 +18,7 @@ from raftkv.kv.algorithms.cursor import SMALL, scan_elements
 from raftkv.kv.algorithms.floats import NOT_A_NUMBER, decode, format_score_exactly, parse_score, score
 from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed, within_reply_limit
 from raftkv.kv.algorithms.sorting import sorted_in_runs
-from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, parse_integer
+from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, cursor, integer, integer_at_least
 from raftkv.kv.command import Command, Read, Trait, Write
 from raftkv.kv.commands.declaration import NO_KEYS, NONDETERMINISTIC, TWO_KEYS, Family
 from raftkv.kv.encoding import SET, SORTED_SET
@@ -482,19 +482,13 @@ def _parse_pop(args: Sequence[bytes], backwards: bool) -> Command:
         fail(SYNTAX_ERROR)
     count = -1
     if len(args) == 3:
-        count = parse_positive(args[2], 0, "value is out of range, must be positive")
+        count = integer_at_least(args[2], 0, "value is out of range, must be positive")
     return PopMembers(args[1], count, backwards)
-
-
-def parse_positive(data: bytes, least: int, otherwise: str) -> int:
-    """Parse a 64-bit integer of at least `least`, or fail with the text `otherwise`."""
-    number = parse_integer(data)
-    return fail(otherwise) if number is None or number < least else number
 
 
 def parse_pop_from_first(args: Sequence[bytes]) -> PopFromFirst:
     """Parse the arguments of ZMPOP, starting at `numkeys`."""
-    number = parse_positive(args[0], 1, "numkeys should be greater than 0")
+    number = integer_at_least(args[0], 1, "numkeys should be greater than 0")
     keys, rest = args[1 : 1 + number], args[1 + number :]
     if not rest or rest[0].upper() not in (b"MIN", b"MAX"):
         fail(SYNTAX_ERROR)
@@ -502,7 +496,7 @@ def parse_pop_from_first(args: Sequence[bytes]) -> PopFromFirst:
     for position in range(1, len(rest), 2):
         if rest[position].upper() != b"COUNT" or position + 1 == len(rest) or count:
             fail(SYNTAX_ERROR)
-        count = parse_positive(rest[position + 1], 1, "count should be greater than 0")
+        count = integer_at_least(rest[position + 1], 1, "count should be greater than 0")
     return PopFromFirst(tuple(keys), count or 1, rest[0].upper() == b"MAX")
 
 
@@ -1151,7 +1145,7 @@ def _parse_zintercard(args: Sequence[bytes]) -> Command:
         for position in range(0, len(options), 2):
             if options[position].upper() != b"LIMIT" or position + 1 == len(options):
                 fail(SYNTAX_ERROR)
-            limit = parse_positive(options[position + 1], 0, "LIMIT can't be negative")
+            limit = integer_at_least(options[position + 1], 0, "LIMIT can't be negative")
     except CommandError as error:
         return RefuseCombination(keys, error.failure.message)
     return CountIntersection(keys, limit)

@@ -8,7 +8,6 @@ previous result, so /metrics still answers while the disk hangs.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import heapq
 import time
 from collections.abc import Callable
@@ -24,6 +23,7 @@ from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply
+from raftkv.polling import wait_for_event
 from raftkv.replica.replica import Replica
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.storage.state.directory import StateDirectory
@@ -141,9 +141,7 @@ class _Count:
         self._idle.set()
 
     async def wait(self) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._began_s + MAX_WAIT_SECONDS - time.monotonic()):
-                await self._idle.wait()
+        await wait_for_event(self._idle, self._began_s + MAX_WAIT_SECONDS - time.monotonic())
 
 
 class Inventory:

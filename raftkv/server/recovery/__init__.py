@@ -10,6 +10,5 @@
 - `backups`: reads how far a backup location reaches.
 - `replacement`: exchanges a directory's data for another's, and keeps the old data.
 - `descriptions`: describes a node's data for the operator.
-- `blocking`: runs work that may wait for a backup store.
 - `absent`: finds the former members that do not take part, and makes them stop.
 """

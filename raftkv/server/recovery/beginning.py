@@ -20,9 +20,9 @@ from raftkv.events import EventLogger
 from raftkv.raft.types import NodeId
 from raftkv.server.operator_client import ask_node
 from raftkv.server.recovery.absent import check_all_asked
-from raftkv.server.recovery.blocking import in_thread
 from raftkv.server.recovery.epoch import build_online
 from raftkv.server.settings import NodeSettings
+from raftkv.server.thread_pool import start_in_thread
 from raftkv.storage.disk import OsDisk
 
 _RETRY_S: Final = 0.2
@@ -64,7 +64,8 @@ class Beginning:
             await self._hold(name)
         if not self._stop.is_set():
             arguments = settings, self._disk, self._recovery, plan, self._events, self._note_progress
-            begun, source = await in_thread(partial(build_online, *arguments, self._stop.is_set))
+            building = start_in_thread(partial(build_online, *arguments, self._stop.is_set), "raftkv-recovery")
+            begun, source = await asyncio.wrap_future(building)
             await check_all_asked(settings, begun, source, plan.silent)
 
     async def _hold(self, name: NodeId) -> None:

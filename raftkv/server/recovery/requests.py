@@ -36,13 +36,13 @@ from raftkv.membership.join import is_committed_member
 from raftkv.raft.types import EntryId
 from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.recovery.absent import dial_absent
-from raftkv.server.recovery.blocking import in_thread
 from raftkv.server.recovery.completion import Completion
 from raftkv.server.recovery.descriptions import describe_data
 from raftkv.server.recovery.record import Record, RecordFile, Stage
 from raftkv.server.recovery.replacement import finish_replacement
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import DataDirectory
+from raftkv.server.thread_pool import start_in_thread
 from raftkv.server.wiring import NodeIo
 
 if TYPE_CHECKING:
@@ -213,7 +213,7 @@ class RecoveryRequests:
                 raise BackupError(f"cannot read the backup: {error}") from error
 
         try:
-            return await in_thread(read)
+            return await asyncio.wrap_future(start_in_thread(read, "raftkv-recovery"))
         finally:
             is_abandoned = True
 

@@ -24,6 +24,7 @@ from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.events import EventLogger
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import reach
+from raftkv.polling import wait_for_event
 from raftkv.raft.types import HardState, Incarnation, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.tls import NodeTls
@@ -68,9 +69,7 @@ async def find_cluster(
         if reason != logged_reasons.get(contact):
             logged_reasons[contact] = reason
             events.warning("cluster_not_found", address=str(contact), reason=reason)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(PAUSE_SECONDS):
-                await stop.wait()
+        await wait_for_event(stop, PAUSE_SECONDS)
     return None
 
 
