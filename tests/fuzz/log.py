@@ -90,7 +90,7 @@ def _open(disk: SimDisk) -> None:
     except StorageError as error:
         expect(bool(str(error)), "an error says nothing")
         return
-    if wal.recovered.created and not identity_exists(disk):
+    if not identity_exists(disk):
         create_identity(disk, IDENTITY)
     sequence = slot.sequence if isinstance(slot, HardStateSlot) else 0
     if max(found.last.index, found.last.term, found.hard_state.term, sequence) > LARGEST - 10:

@@ -31,7 +31,7 @@ from raftkv.replica.replica import Replica
 from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
-from raftkv.storage.identity import Identity, create_identity
+from raftkv.storage.identity import Identity, create_identity, identity_exists
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.wal import Wal, WalSettings
 from raftkv.storage.wal.write_plan import LogWrite
@@ -67,7 +67,7 @@ class Node:
         self.work: deque[Callable[[], None]] = deque()
         self._persisted: deque[int] = deque()
         self.wal = Wal.open(disk, WalSettings(segment_bytes=64 << 10))
-        if self.wal.recovered.created:
+        if not identity_exists(disk):
             create_identity(disk, IDENTITY)
             self.wal.write([LogWrite(0, HardState(1), None, ENTRIES, len(ENTRIES))])
             self.wal.close()
