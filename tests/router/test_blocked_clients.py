@@ -308,9 +308,9 @@ def test_an_element_is_not_taken_for_a_client_who_has_ended(node: Node) -> None:
 
 
 def test_a_node_that_stops_lets_nobody_wait(node: Node) -> None:
-    """raftkv's clients, which send HELLO, are sent to another node. An attempt in flight is answered first."""
+    """raftkv's clients, which send RAFTKV.SHARDS, are sent to another node. An attempt in flight is answered first."""
     for connection in (1, 2, 3):
-        node.run("HELLO 2", connection=connection)
+        node.run("RAFTKV.SHARDS", connection=connection)
     node.replies.clear()
     node.run("BLPOP q 0")
     node.run("BLPOP r 0", connection=2)

@@ -73,7 +73,7 @@ def test_a_change_is_distinguished_from_concurrent_ones(
         for name in ("n1", "n2")
     ]
     after = ClusterStatus("c", "n2", 2, nodes, configuration)
-    monkeypatch.setattr(Admin, "ask", lambda *_: 100)
+    monkeypatch.setattr(Admin, "change", lambda *_: 100)
     monkeypatch.setattr(Admin, "leader_status", lambda _: after)
     before = ClusterStatus("c", "n1", 1, nodes, 50)
     if error is None:
@@ -92,7 +92,7 @@ def replace_n2(monkeypatch, was, *states):
 
     now_s, replies = [], iter(states)
     monkeypatch.setattr(completion, "time", SimpleNamespace(monotonic=lambda: 10 * len(now_s), sleep=now_s.append))
-    monkeypatch.setattr(Admin, "ask", lambda *_: 100)
+    monkeypatch.setattr(Admin, "change", lambda *_: 100)
     monkeypatch.setattr(Admin, "leader_status", lambda _: status(*next(replies)))
     ADMIN.change_members(status(was, "not_admitted"), [("replace", "n2")])
     return list(replies)

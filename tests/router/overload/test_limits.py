@@ -264,7 +264,7 @@ def test_a_stopping_node_finishes_and_refuses() -> None:
     assert not harness.router.drain()
     stopping = Failure("CLUSTERDOWN", "this node is stopping; ask another node")
     harness.router.open(2, "")
-    harness.do("HELLO 2", connection=2)  # as raftkv's clients do; others are disconnected
+    harness.do("RAFTKV.SHARDS", connection=2)  # as raftkv's clients do; others are disconnected
     assert harness.do("INCR a", "PING", connection=2) == [stopping, PONG]
     assert not harness.router.drain()
     harness.commit()

@@ -16,11 +16,11 @@ def trials(runner, seed, script, sample=None):
 
     Each command first runs without a fault, which shows its steps. If that fails, it is the command's only trial.
     """
-    from tests.server_sim.operations import catalog
+    from tests.server_sim.operations import registry
 
     name, fault = (*script.split()[1:], "any", "any")[:2]
     rng = Random(f"{seed} {os.environ.get('TEST_ROTATION')}")  # CI moves the sample with the source
-    operations, scripts = catalog.operations(), []
+    operations, scripts = registry.operations(), []
     for one in sorted(operations) if name == "any" else [name]:
         faults = [each for each in operations[one].faults if fault in ("any", each)]
         plain = runner.run(seed, f"operation {one} none 0")

@@ -6,12 +6,12 @@ import sys
 import pytest
 
 from tests.compat.release import ROOT
-from tests.server_sim.operations import catalog
+from tests.server_sim.operations import registry
 
 
 @pytest.mark.long
 @pytest.mark.sample(3)
-@pytest.mark.parametrize("name", sorted(catalog.operations()))
+@pytest.mark.parametrize("name", sorted(registry.operations()))
 def test_an_interrupted_command_leaves_the_cluster_safe(name):
     options = "--script", f"operation {name}", "--sample", "2", "--jobs", "1"
     command = [sys.executable, "-m", "tests.server_sim", *options]

@@ -26,7 +26,7 @@ from random import Random
 import greenlet
 
 from tests.server_sim import log
-from tests.server_sim.operations import catalog
+from tests.server_sim.operations import registry
 from tests.server_sim.operations.operation import Runbook
 from tests.server_sim.operations.plan import STEP_MARK
 from tests.server_sim.operations.stage import Stage
@@ -46,7 +46,7 @@ _DENIAL = r"no effect|nothing was changed|was not changed|was not applied"
 
 def run(seed, root, name, fault, step):
     """Raises `Violation`."""
-    kind = catalog.operations()[name]
+    kind = registry.operations()[name]
     stage = Stage(root, Random(f"operation {seed}"), kind.voters, kind.standbys)
     Trial(stage, kind(stage), fault, int(step)).run()
 
