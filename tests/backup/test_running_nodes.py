@@ -30,7 +30,7 @@ def fill(node, value, keys=1500):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", [8, 9])
+@pytest.mark.parametrize("version", [9, 10])
 def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
     """Keys, TTLs and the machine version survive, later writes do not, and a key file may have a BOM."""
     (tmp_path / "key").write_bytes(PASSPHRASE)

@@ -188,6 +188,7 @@ def test_protocol_modules_import_no_io() -> None:
         "aio.py",
         "base.py",
         "base_transaction.py",
+        "cancelled_pops.py",
         "client.py",
         "dedicated.py",
         "direct.py",
