@@ -18,6 +18,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from raftkv.dates import date, datetime
+from raftkv.objects.values.nesting import MAX_DEPTH
 from raftkv.objects.values.refusals import Unstorable, unsupported
 from raftkv.objects.values.time_zones import zone_name
 from raftkv.objects.values.value_parts import DICTS, plain_scalar
@@ -51,41 +52,43 @@ def decode(data: bytes) -> Any:
 # Encoding.
 
 
-def _tagged(value: Any) -> Any:
+def _tagged(value: Any, depth: int = 0) -> Any:
     if type(value) in _AS_THEY_ARE:
         return value
+    if depth > 2 * MAX_DEPTH:  # at the interpreter's own limit, any finalizer that the collector ran would fail
+        raise RecursionError
     if isinstance(value, float):
         return float(value) if math.isfinite(value) else {"$float": repr(float(value))}
     if isinstance(value, DICTS):
-        return _tagged_dict(value)
+        return _tagged_dict(value, depth)
     if isinstance(value, list):
-        return _tagged_parts(enumerate(value))
+        return _tagged_parts(enumerate(value), depth)
     if isinstance(value, tuple) and not hasattr(value, "_fields"):  # a named tuple is a record
-        return {"$tuple": _tagged_parts(enumerate(value))}
+        return {"$tuple": _tagged_parts(enumerate(value), depth)}
     if isinstance(value, set | frozenset):
         members = sorted(map(_tagged, value), key=_encode_json)
         return {"$set" if isinstance(value, set) else "$frozenset": members}
     return _tagged_scalar(value)
 
 
-def _tagged_parts(parts: Iterable[tuple[object, object]]) -> list[Any]:
+def _tagged_parts(parts: Iterable[tuple[object, object]], depth: int) -> list[Any]:
     tagged = []
     for place, part in parts:
         try:
-            tagged.append(_tagged(part))
+            tagged.append(_tagged(part, depth + 1))
         except Unstorable as error:
             error.inside(f"[{place!r}]")
             raise
     return tagged
 
 
-def _tagged_dict(value: dict[Any, Any]) -> dict[str, Any]:
+def _tagged_dict(value: dict[Any, Any], depth: int) -> dict[str, Any]:
     try:
         keys = [*map(_tagged, value)]
     except Unstorable as error:
         error.inside(".keys()")
         raise
-    pairs = zip(keys, _tagged_parts(value.items()), strict=True)
+    pairs = zip(keys, _tagged_parts(value.items(), depth), strict=True)
     if all(type(key) is str for key in keys) and not _is_tag(keys):
         return dict(pairs)
     return {"$dict": [*pairs]}
