@@ -93,7 +93,7 @@ def in_a_block(client):
 
 READS = {
     "view": lambda client, t: ReplicatedDict(client, "items").using(t).get("a"),
-    "now": lambda client, t: t.now.exists("first", "items"),
+    "now": lambda client, t: t.now.exists("spare", "items"),
 }
 WRITES = {
     "another item": lambda client, t: ReplicatedDict(client, "items").set("b", 2),
