@@ -157,11 +157,29 @@ def test_a_hook_gets_the_members_of_an_edited_enum_by_name_and_a_deleted_one_as_
     assert given_to_hook([*old], list[old], new) == [new.__members__.get(each, each) for each in expected]
 
 
-@pytest.mark.parametrize("others", [[], ["LOW HIGH", "LOW HIGH"], ["LOW MEDIUM"]])
+@pytest.mark.parametrize(
+    "others",
+    [[], ["LOW HIGH", "LOW HIGH"], ["LOW MEDIUM"], ["LOW HIGH", "LOW HIGH TOP"], ["LOW MEDIUM", "LOW HIGH ALL"]],
+)
 def test_a_hook_is_refused_unless_one_enum_is_the_saved_one(others):
     old = Enum("Priority", "LOW HIGH")
     with pytest.raises(UnknownFormat, match=r"needs the enum that the field part\[\] had"):
         given_to_hook([*old], list[old], *(Enum("Other", members) for members in others))
+
+
+def test_a_hook_gets_the_declared_enum_although_another_is_more_like_the_saved_one():
+    old, new = Enum("Light", "ON OFF"), Enum("Light", "ON OFF DIM BROKEN")
+    before = make_dataclass("Room", [("light", old), ("size", str)])
+    after, given = make_dataclass("Room", [("light", new), ("size", int)]), []
+
+    def hook(saved):
+        given.append(saved["part"]["light"])
+        return {"part": saved["part"] | {"size": 1}}
+
+    reopened(before(old.ON, "1"), before, release(after, Enum("Filter", "ON OFF ALL"), hook=hook))
+    assert given == [new.ON]
+    with pytest.raises(UnknownFormat, match="may be Former or Light"):
+        reopened(before(old.ON, "1"), before, release(after, Enum("Former", "ON OFF"), hook=hook))
 
 
 def test_of_two_equal_enums_a_hook_gets_the_one_that_is_declared_at_that_place():

@@ -18,7 +18,13 @@ from msgspec import msgpack
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.records import Correction, Shape, Step, TypedSaved, Types
 from raftkv.objects.machine.shapes import enum_members, has_untyped_part, member_name, record_fields
-from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Finder, missing_enum, place_of_state
+from raftkv.objects.machine.typed_snapshots.corrections import (
+    UNTYPED,
+    Finder,
+    HookRefused,
+    missing_enum,
+    place_of_state,
+)
 from raftkv.objects.machine.typed_snapshots.known_classes import describe
 from raftkv.objects.machine.typed_snapshots.state_parts import STORED_AS_TEXT, Place, keys_by_step
 
@@ -163,9 +169,16 @@ class _Recovery:
 
     def _member_for_hook(self, value: Any, path: str) -> Enum | None:
         """Return the member that has the saved name, or else a new one with `value`. A deleted member has neither."""
-        if len(self._enums[path]) != 1:
+        if not self._enums[path]:
             raise missing_enum(f"the enum that the field {path} had")
-        [enum] = self._enums[path]
+        enum, *others = self._enums[path]
+        if others:
+            names = " or ".join(sorted(each.__name__ for each in self._enums[path]))
+            raise HookRefused(
+                f"the migration needs the enum that the field {path} had, which may be {names}; until the state is "
+                "migrated, keep that field and the members of its enum, or keep only one of these enums in the "
+                "machine's module and annotations"
+            )
         member: Enum | None = enum.__members__.get(member_name(self._shape, path, value))
         if member is None:
             with suppress(ValueError, LookupError):  # the latter from an enum's `_missing_`
@@ -174,18 +187,16 @@ class _Recovery:
         return member
 
     def _enums_like(self, members: dict[str, str], place: Place) -> list[Any]:
-        """Return the known enums that have the most in common with `members`, which maps values to names.
+        """Return the known enums that may be the saved one, whose `members` map values to names.
 
-        For a hook, an enum must also be declared at the same `place`, or have only gained or only lost members.
+        An edited enum may be any that shares a name with it. Beside an unchanged one, it must be declared at `place`,
+        or have only gained or only lost members.
         """
-        scores = {
-            known: (len(own.items() & members.items()), len({*own.values()} & {*members.values()}), -len(own))
-            for known, own in self._known.items()
-            if issubclass(known, Enum) and self._finder.known.names[known]
-        }
-        best = max(scores.values(), default=(0, 0, 0))
-        found = [known for known, score in scores.items() if score == best and best[1]]
-        if not self._everywhere:
-            return found
-        is_edited = best[1] == min(len(members), -best[2])
-        return [known for known in found if known in place.enums] or (found if is_edited else [])
+        saved, named = {*members.values()}, self._finder.known.names
+        names = {kind: {*own.values()} for kind, own in self._known.items() if issubclass(kind, Enum) and named[kind]}
+        related = [kind for kind, own in names.items() if own & saved]
+        unchanged = [kind for kind in related if self._known[kind] == members]
+        if declared := [kind for kind in unchanged or related if kind in place.enums]:
+            return declared
+        close = [kind for kind in related if names[kind] <= saved or names[kind] >= saved or kind in place.enums]
+        return close if unchanged or (self._everywhere and not close) else related
