@@ -1,6 +1,8 @@
 """What the end of a with block, `owned` and `locked` say about a grant that was lost."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from functools import partial
 
 import pytest
@@ -55,6 +57,19 @@ def test_a_holder_that_deals_with_a_loss_leaves_only_that_block_quietly(client, 
 def test_reading_the_token_does_not_hide_a_loss(client, name):
     with pytest.raises(raftkv.LockLost):
         lose_in_block(raftkv.Lock(client, name), client, before=lambda held: held.token)
+
+
+@pytest.mark.parametrize(
+    ("kind", "look"), [(raftkv.Lock, "locked"), (raftkv.Lock, "owned"), (raftkv.Election, "leader")]
+)
+def test_what_another_thread_has_seen_does_not_hide_a_loss(client, name, kind, look):
+    def look_elsewhere(held):
+        held._latest.until_s = 0
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(copy_context().run, getattr(held, look))
+
+    with pytest.raises(raftkv.LockLost):
+        lose_in_block(kind(client, name), client, after=look_elsewhere)
 
 
 def test_the_event_may_be_taken_before_the_block(client, name):
