@@ -277,6 +277,8 @@ class Method:
     def copy_for_caller(self, result: object, plain: object) -> Any:
         """Return the `plain` copy of `result`, or one that also has the scalars and members of its untyped places."""
         try:
+            if self._untyped_result.surely_kept(result, plain):
+                return plain
             split, converted = self._untyped_result.split(result)
             if not converted:
                 return plain

@@ -48,6 +48,11 @@ class UntypedParts:
     def __init__(self, kind: Any) -> None:
         self.exist = any(isinstance(each, _UNTYPED) for each in types_in(kind))
         self._kind = inspect.type_info(kind)
+        self._has_records = any(isinstance(each, inspect.StructType | inspect.DataclassType) for each in types_in(kind))
+
+    def surely_kept(self, value: object, decoded: object) -> bool:
+        """Return True only if `split` would find nothing, but sooner. A record's own ``==`` may skip a field."""
+        return not self.exist or (not self._has_records and bool(decoded == value))
 
     def split(self, value: object) -> tuple[object, list[Leaf]]:
         """Return `value`, which must fit the type, for `encode_leaves`; and the leaves that would arrive converted."""

@@ -1,5 +1,6 @@
 """Calls that would give a wrong result are refused by default: converted arguments, and queries that write."""
 
+import dataclasses
 import itertools
 from dataclasses import field
 from decimal import Decimal
@@ -15,6 +16,7 @@ import raftkv
 import raftkv.testing
 from raftkv.objects.machine.digests import result_digest
 from raftkv.objects.machine.state import MachineState
+from raftkv.objects.values.untyped_parts import UntypedParts
 
 
 class Notes(raftkv.Machine):
@@ -77,6 +79,26 @@ def test_an_untyped_result_keeps_its_scalars_and_is_recorded_as_older_programs_r
     assert outcome.value == state.query("show", (), {}, False) == expected
     plain = msgspec.msgpack.decode(msgspec.msgpack.encode(expected))
     assert state.outcomes.receipt(b"id")[b"id"].result == result_digest(plain)
+
+
+def test_a_result_is_searched_for_scalars_only_if_it_may_differ_from_its_plain_copy(monkeypatch):
+    @dataclasses.dataclass
+    class Row:
+        extra: dict = dataclasses.field(compare=False)
+
+    class Table(raftkv.Machine):
+        @raftkv.query
+        def record(self) -> Row:
+            return Row({"price": Decimal(7)})
+
+        @raftkv.query
+        def rows(self) -> list[dict]:
+            return [{"price": 7}]
+
+    state, searched = MachineState(Table), []
+    assert state.query("record", (), {}, False).extra == {"price": Decimal(7)}
+    monkeypatch.setattr(UntypedParts, "split", searched.append)
+    assert (state.query("rows", (), {}, False), searched) == ([{"price": 7}], [])
 
 
 @pytest.mark.parametrize("fails", [False, True])
