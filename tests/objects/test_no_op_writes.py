@@ -74,6 +74,12 @@ def test_a_removal_by_name_takes_an_entry_although_it_finds_nothing(node, kind, 
     assert applied_index(node) - before >= 20, "the removal was skipped"
 
 
+def test_a_view_refuses_to_remove_a_missing_value_from_a_list(node):
+    """It could not log that removal."""
+    with pytest.raises(raftkv.InvalidRequest, match="cannot be part of a transaction"):
+        node.client.transact(lambda t: ReplicatedList(node, "empty").using(t).remove("b"))
+
+
 def random_call(rng):
     name, key, value = rng.choice(["small", "small", "small", "large"]), rng.randrange(3), rng.choice([None, 0, "a"])
     ttl = rng.choice([None, None, None, 3600, -1])
