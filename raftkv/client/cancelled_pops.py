@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
 from contextvars import Context
 from dataclasses import replace
 from time import monotonic
 from typing import Any, Final
 
 from raftkv.client import outside_writes
-from raftkv.client.aio import AsyncClient, AsyncPool
+from raftkv.client.aio import PATIENCE_S, AsyncClient, AsyncPool
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import raise_error, unwrap_transaction
 from raftkv.client.protocol import Broken, Effect, Exchange, Outcome, Slot, Via
@@ -26,9 +27,6 @@ from raftkv.client.shards import routing
 from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.errors import RaftkvError, Refused, ReplyError
 from raftkv.events import event_logger
-
-PATIENCE_S: Final = 1.0
-"""How long a cancellation waits for the value to be back. After that, the work goes on in the background."""
 
 _events: Final = event_logger()
 _running: Final[set[asyncio.Task[None]]] = set()
@@ -47,20 +45,26 @@ async def pop(
     pool: AsyncPool = client._pool_for([key])
     end_s = monotonic() + client._timeout_s
     call = _Call(client, pool, await pool.take(client._timeout_s, commands, client._view), commands, end_s)
+    ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    client._pool.close_after(ended)
     try:
         return await call.run()
     except asyncio.CancelledError:
         if call.is_open:
             pool.core.abandoned_writes += 1
-            await in_background(call.finish(put_back), key)
+            await in_background(client, call.finish(put_back), key)
         raise
+    finally:
+        with suppress(RuntimeError):  # the event loop is closed
+            ended.set_result(None)
 
 
-async def in_background(putting_back: Coroutine[Any, Any, None], key: bytes) -> None:
+async def in_background(client: AsyncClient[bytes], putting_back: Coroutine[Any, Any, None], key: bytes) -> None:
     """Run `putting_back` in a task that outlives the cancelled caller, and wait for it for `PATIENCE_S` at most."""
     task = asyncio.create_task(_log_failure(putting_back, key), context=Context())
     _running.add(task)
     task.add_done_callback(_running.discard)
+    client._pool.close_after(task)
     await asyncio.wait([task], timeout=PATIENCE_S)
 
 

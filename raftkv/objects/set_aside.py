@@ -4,7 +4,7 @@ A pop that sees such a value coming copies it there before it removes it, so a c
 The two keys may be in different shards, which rules out one atomic move. A value that arrives unseen, as in a wait, is
 copied after its removal, and goes back if that is refused. In a transaction, the move is part of the commit.
 
-Every pop of an object runs through here, so this is also where a cancelled one puts its value back.
+This is also where a cancelled pop puts its value back, unless it has named the key to remove.
 """
 
 from __future__ import annotations
@@ -67,10 +67,11 @@ class Aside[Value]:
                 await self._discard_copy()
             raise
         try:
-            return await self._decoded(replies[0])
+            return await self.decoded(replies[0])
         except asyncio.CancelledError:
             if self._owner._is_cancellable:
-                await cancelled_pops.in_background(self._restore(replies), encode(self._owner.name))
+                client: Any = self._owner._unchecked()
+                await cancelled_pops.in_background(client, self._restore(replies), encode(self._owner.name))
             raise
 
     async def _restore(self, replies: list[Any]) -> None:
@@ -79,7 +80,8 @@ class Aside[Value]:
             await self._run(self._put_back(replies[0]))
         await self._discard_copy()
 
-    async def _decoded(self, stored: bytes | None) -> tuple[Value] | None:
+    async def decoded(self, stored: bytes | None) -> tuple[Value] | None:
+        """Return what `pop` does, after a removal that has replied with `stored`."""
         if stored != self._copied:  # another caller has taken the expected value
             await self._discard_copy()
         if stored is None:

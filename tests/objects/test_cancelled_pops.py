@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from contextlib import nullcontext
 from operator import methodcaller as call
 
 import pytest
@@ -9,12 +10,14 @@ from structlog.testing import capture_logs
 
 import raftkv
 from raftkv import aio
+from raftkv.client import aio as aio_client
 from raftkv.client import cancelled_pops
 from raftkv.client.aio import _Connection
 from raftkv.client.protocol import Exchange
 from raftkv.client.session import ONCE
 from raftkv.objects.set_aside import Aside
 from raftkv.testing import Cluster
+from tests.objects.conftest import node_at
 from tests.waiting import DEADLINE_SECONDS
 
 LARGE = "x" * (2 << 20)
@@ -28,7 +31,6 @@ POPS = {
     "inner pop": (aio.ReplicatedList, call("extend", range(5)), call("pop", 1)),
     "inner pop from the end": (aio.ReplicatedList, call("extend", range(5)), call("pop", -2)),
     "set pop": (aio.ReplicatedSet, call("update", range(5)), call("pop")),
-    "dict pop": (aio.ReplicatedDict, call("set", "a", 1), call("pop", "a")),
     "popitem": (aio.ReplicatedDict, call("set", "a", 1), call("popitem")),
 }
 
@@ -87,10 +89,53 @@ def test_a_pop_that_is_cancelled_after_it_was_sent_leaves_the_object_as_it_was(n
 def test_an_item_returns_with_its_expiry(node):
     async def main():
         await (items := aio.ReplicatedDict(node, "expiring")).set("a", 1, ttl=600)
-        await cancel_once_applied(items, call("pop", "a"))
+        await cancel_once_applied(items, call("popitem"))
         assert 0 < await items.ttl("a", consistent=True) <= 600
 
     asyncio.run(main())
+
+
+def test_a_cancelled_removal_by_name_puts_nothing_back(node):
+    """Another caller may have removed the same key meanwhile."""
+
+    async def main():
+        await (items := aio.ReplicatedDict(node, "sessions")).set("a", 1)
+        await cancel_once_applied(items, call("pop", "a"))
+        assert await items.copy(consistent=True) == {}
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_embedded", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_the_end_of_a_block_waits_for_a_pop_that_was_cancelled_and_not_awaited(
+    node, tmp_path, monkeypatch, is_embedded
+):
+    popped, do = asyncio.Event(), _Connection.do
+
+    async def do_and_stall(conn, effect):
+        if popped.is_set() or not (type(effect) is Exchange and b"LPOP" in effect.data):
+            return await do(conn, effect)
+        conn._streams[1].write(effect.data)
+        popped.set()
+        return await asyncio.Future()
+
+    async def main():
+        async with where:
+            await (jobs := aio.ReplicatedQueue(where, "closing").within(DEADLINE_SECONDS)).put(1)
+            consumer = asyncio.create_task(jobs.get())
+            await popped.wait()
+            while await jobs.copy(consistent=True):  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            consumer.cancel()
+        assert consumer.cancelled()
+
+    monkeypatch.setattr(_Connection, "do", do_and_stall)
+    for module in (cancelled_pops, aio_client):
+        monkeypatch.setattr(module, "PATIENCE_S", DEADLINE_SECONDS)
+    where = node_at(tmp_path) if is_embedded else raftkv.connect_async(node.url)
+    asyncio.run(main())
+    with where if is_embedded else nullcontext(node) as reader:
+        assert reader.client.llen("closing") == 1
 
 
 def test_a_value_returns_under_another_ack_level(node):
