@@ -1,6 +1,7 @@
 """Notices that a notebook cell or a Streamlit script has run again, and has replaced the `Node` in its variable.
 
 The program will never close the earlier `Node`, although an output history or a cached function still refers to it.
+It also finds the module whose import starts a node, which a process pool's worker may import again.
 """
 
 from __future__ import annotations
@@ -57,3 +58,10 @@ def notebook_namespace() -> Mapping[str, object]:
 def variables_in(namespace: Mapping[str, object]) -> list[object]:
     """Return the values of a notebook's variables, without the output history in ``_``, ``__`` and ``_1``."""
     return [value for name, value in dict(namespace).items() if name.strip("_0123456789")]
+
+
+def importing_module() -> str | None:
+    """Return the name of the innermost module whose import is running the caller, unless that is the main module."""
+    frame = _module_frame()
+    name: str | None = None if frame is None else frame.f_globals.get("__name__")
+    return None if name in ("__main__", "__mp_main__") else name

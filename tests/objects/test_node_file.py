@@ -105,7 +105,7 @@ def test_without_a_file_the_directory_is_a_required_argument():
         ("RAFTKV_SECRET", "secret", {"join": "127.0.0.1:7102"}),
         ("RAFTKV_SECRET_FILE", "secret", {"peer": "127.0.0.1:7101"}),
         ("RAFTKV_BACKUP_KEY", "backup_key", {"backup_to": "backups"}),
-        ("RAFTKV_BACKUP_KEY_FILE", "backup_key", {"backup_to": "backups"}),
+        ("RAFTKV_BACKUP_KEY_FILE", "backup_key", {}),
         ("RAFTKV_TLS_KEY", "tls_key", {"client": "127.0.0.1:7001"}),
     ],
 )
@@ -114,7 +114,7 @@ def test_a_secret_in_a_variable_is_refused_if_the_node_would_lack_it(monkeypatch
     with pytest.raises(raftkv.InvalidSettings, match=f"{variable}, .*{argument}=None"):
         raftkv.Node(None, **settings)
     raftkv.Node(None, **settings, **{argument: None})
-    raftkv.Node(None)
+    raftkv.Node(None, backup_key=None)
     monkeypatch.setenv(variable, "")
     raftkv.Node(None, **settings)
 

@@ -8,6 +8,7 @@ from multiprocessing.reduction import ForkingPickler
 import pytest
 
 from raftkv import DirectoryInUse, InvalidRequest, InvalidSettings, Node, ReplicatedDict
+from raftkv.embedded.host_checks import started_nodes
 from raftkv.storage.disk import LOCK_PATH, OsDisk
 from tests.objects.conftest import node_at
 from tests.waiting import run_program
@@ -103,3 +104,38 @@ if __name__ == "__main__":
     time.sleep(0.3)
 """)
     assert run_program([sys.executable, "script.py"], cwd=tmp_path).stdout == "attempt\n"
+
+
+@contextmanager
+def in_a_child():
+    """Give the marks of this process's nodes to an imagined parent."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(multiprocessing, "parent_process", object)
+        for mark in started_nodes():
+            patch.setitem(started_nodes(), mark, 0)
+        yield
+
+
+@pytest.mark.long
+def test_a_child_restores_the_backup_of_its_parent_only_after_that_has_closed_its_node(tmp_path):
+    settings = {"backup_to": tmp_path, "restore_if_empty": True}
+    with node_at(None, **settings), in_a_child(), pytest.raises(InvalidSettings, match=ADVICE):
+        node_at(None, **settings).start()
+    with in_a_child(), node_at(None, **settings) as node:
+        assert node.running
+
+
+@pytest.mark.long
+def test_a_child_that_imports_the_module_of_an_ephemeral_node_gets_no_address_but_may_start_its_own(request):
+    def import_store():
+        module = {"__name__": "shop.store", "Node": Node}
+        exec("node = Node(None).start()", module)  # noqa: S102
+        request.addfinalizer(module["node"].close)
+        return module["node"]
+
+    assert import_store().url
+    with in_a_child():
+        with pytest.raises(InvalidRequest, match=ADVICE):
+            _ = import_store().url
+        with Node(None) as scratch:
+            assert scratch.url
