@@ -7,8 +7,8 @@ would repeat it at the next. Neither is a machine rule, because reads change not
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final, NoReturn, Protocol
+from collections.abc import Callable, Iterator
+from typing import Any, Final, NoReturn, Protocol
 
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.replies import fail
@@ -69,9 +69,9 @@ class BackgroundKeyspace(MeteredKeyspace):
     def collects_nothing(self) -> None:
         self._collects_visited = False
 
-    def collected(self, items: Iterator[bytes]) -> Iterator[bytes]:
+    def collected[Item](self, items: Iterator[Item], size: Callable[[Any], int] = len) -> Iterator[Item]:
         for item in items:
-            self._bytes_left -= len(item) + ELEMENT_BYTES
+            self._bytes_left -= size(item) + ELEMENT_BYTES
             if self._bytes_left < 0:
                 self._refuse_memory()
             yield item

@@ -254,8 +254,8 @@ class Keyspace(Values):
     def collects_nothing(self) -> None:
         """Declare that this read keeps no element that it visits, except those that pass through `collected`."""
 
-    def collected(self, items: Iterator[bytes]) -> Iterator[bytes]:
-        """Iterate over `items`, which the read keeps in memory (`kv.background_keyspace`)."""
+    def collected[Item](self, items: Iterator[Item], size: Callable[[Any], int] = len) -> Iterator[Item]:
+        """Iterate over `items`, which the read keeps in memory (`kv.background_keyspace`). `size` gives their bytes."""
         return items
 
     def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from raftkv.kv.access_log import Access, Authors
-from raftkv.kv.kept_replies import ReplyRoom
+from raftkv.kv.kept_replies import KeepsReply
 from raftkv.kv.size_limits import UNLIMITED_BYTES
 
 
@@ -21,7 +21,7 @@ class LocalState(Struct):
         last_accesses: the keys that the last entry has changed and read.
         last_flushed: whether it has flushed a database, and swapped none.
         authors: the commands in flight that get accesses of their own. Worker threads read it, so it is only replaced.
-        reply_room: limits the long replies that an entry keeps. Worker threads call it. Replaying a log keeps none.
+        keeps_reply: chooses the long replies that an entry keeps. Worker threads call it. Replaying a log keeps none.
         max_read_bytes: the memory that the elements of one background read may take.
     """
 
@@ -33,5 +33,5 @@ class LocalState(Struct):
     last_accesses: list[Access] = []
     last_flushed: bool = False
     authors: Authors = {}
-    reply_room: ReplyRoom = lambda session: 0
+    keeps_reply: KeepsReply = lambda session, sequence, kept_bytes: False
     max_read_bytes: int = UNLIMITED_BYTES

@@ -687,7 +687,7 @@ class KvMachine:
         clients = SessionChanges(self._client_sessions, self._store, sessions_ms, forgotten)
         if dry_run is None and self._is_observed:
             changes.observer = self._observer()
-        replies = KeptReplies(self._sessions.limits, self.local.reply_room if dry_run is None else effects.reply_room)
+        replies = KeptReplies(self._sessions.limits, self.local.keeps_reply if dry_run is None else effects.keeps_reply)
         return _Entry(
             index, clock_ms, sessions_ms, offsets, before, changes, scripts, capacity, sessions, clients, replies
         )

@@ -1,7 +1,6 @@
 """The only module of this package that names internals of today's raftkv. When they move, change this file and no other."""
 
 import random
-import sys
 from unittest import mock
 
 from raftkv.codec import frames, handshake, meeting, peer_messages
@@ -62,7 +61,7 @@ class StateMachine:
     def restart(self):
         """Drop everything that is not in the store."""
         self._machine = KvMachine(self._store)
-        self._machine.local.reply_room = lambda session: sys.maxsize
+        self._machine.local.keeps_reply = lambda *reply: True
 
     def apply_batch(self, index, term, payload):
         """For each session batch: its session, its first sequence number, why it was rejected, and the encoded replies."""

@@ -61,7 +61,7 @@ def test_replaying_a_burst_of_version_9_holds_few_replies_and_writes_the_same_ro
 
 def test_replies_are_dropped_only_after_their_session_has_stored_them():
     driver = filled(9)
-    driver.machine.local.reply_room = lambda session: 0
+    driver.machine.local = LocalState()
     sent = [group(OTHER, number, ["GETEX medium"]) for number in range(1, 5)]
     assert [each.replies == [DROPPED] for each in driver.groups(*sent)] == [False, False, True, True]
     assert driver.machine.stored_replies(OTHER, 4, 1) == [bytes(MIB // 2)]
@@ -70,7 +70,7 @@ def test_replies_are_dropped_only_after_their_session_has_stored_them():
 
 def test_a_node_keeps_its_own_replies_while_it_has_room_and_every_short_one():
     driver = filled(9)
-    driver.machine.local.reply_room = lambda session: 3 * MIB if session == SESSION else 0
+    driver.machine.local.keeps_reply = lambda session, sequence, kept_bytes: session == SESSION and kept_bytes < 3 * MIB
     requests = ["GETEX long"] * 3 + ["SET a b GET"] * 2
     foreign, own = driver.groups(group(OTHER, 1, requests), group(SESSION, driver.next, requests))
     assert foreign.replies == [DROPPED] * 3 + [None, b"b"]
@@ -172,8 +172,14 @@ def test_a_read_that_collects_too_much_is_refused(collections, text):
         ("SINTERCARD 2 set set", 3000),
         ("ZINTERCARD 2 zset zset", 3000),
         ("ZLEXCOUNT zset - +", 3000),
+        ("LPOS list missing COUNT 0", []),
         ("SDIFF set set", SetReply([])),
     ],
 )
 def test_a_read_may_visit_more_than_it_may_collect(collections, text, expected):
     assert collections.view().read(parse_request(arguments(text))) == expected
+
+
+@pytest.mark.parametrize("text", ["MEMORY USAGE hash SAMPLES 0", "HRANDFIELD hash 500", "SRANDMEMBER set 1000"])
+def test_a_summary_or_sample_of_a_large_collection_is_not_refused(collections, text):
+    assert isinstance(collections.view().read(parse_request(arguments(text))), int | list | SetReply)

@@ -22,14 +22,14 @@ _REPLAY = Checks(
 @plant("reply-memory", by=_REPLAY)
 def every_replica_keeps_every_reply(patch):
     """No reply is dropped."""
-    patch.setattr(KeptReplies, "_keeps", lambda replies, size, kept_bytes: True)
+    patch.setattr(KeptReplies, "_keeps", lambda *reply: True)
 
 
 @plant("reply-memory", by=Checks((kv.test_replies_are_dropped_only_after_their_session_has_stored_them,)))
 def a_reply_is_dropped_before_it_is_stored(patch):
     """What a replica stores depends on whose clients it has."""
     add = KeptReplies.add
-    patch.setattr(KeptReplies, "add", lambda kept, reply: add(kept, reply) if kept.entry_bytes < 1 << 20 else DROPPED)
+    patch.setattr(KeptReplies, "add", lambda kept, *reply: add(kept, *reply) if kept.entry_bytes < 1 << 20 else DROPPED)
 
 
 @plant(
@@ -50,6 +50,17 @@ def _check_the_end_of_an_entry():
 def an_entry_takes_any_amount_of_data(patch):
     """Only the load fills an entry."""
     patch.setattr(EntryCapacity, "_has_ended", False)
+
+
+_POP = partial(
+    router.test_an_overrun_budget_drops_only_the_replies_of_old_entries_that_pop_nothing, 9, "GETDEL huge", False
+)
+
+
+@plant("reply-memory", by=Checks((_POP,)))
+def a_popped_value_is_dropped(patch):
+    """An overrun budget drops the only copy of a value."""
+    patch.setattr(WriteSession, "removes_values", lambda writes, sequence: False)
 
 
 @plant(

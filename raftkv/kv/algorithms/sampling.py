@@ -90,7 +90,9 @@ def draw_some(keys: Keyspace, collection: Collection, count: int, draws: Draws) 
             if len(found) == count:
                 return list(found.values())
     keys.expect(count)
-    return list(_selected(rows_of(keys, collection), collection.count, count, draws))
+    keys.collects_nothing()
+    selected = _selected(rows_of(keys, collection), collection.count, count, draws)
+    return list(keys.collected(selected, lambda element: sum(map(len, element))))
 
 
 def _positions(total: int, count: int, draws: Draws) -> list[int]:

@@ -608,6 +608,7 @@ class MemoryUsage(Read, frozen=True, array_like=True, gc=False, tag=193):
         return size + self._estimate(keys, start, collection.end, rows)
 
     def _estimate(self, keys: Keyspace, start: bytes, end: bytes, rows: int) -> int:
+        keys.collects_nothing()
         sampled = min(self.samples, rows) or rows
         elements = islice(keys.elements(start, end), sampled)
         return sum(len(name) + len(element) for name, element in elements) * rows // sampled

@@ -538,10 +538,9 @@ class ListFind(Read, frozen=True, array_like=True, gc=False, tag=91):
     most: _Count = 0
 
     def read(self, keys: Keyspace) -> Reply:
-        if self.count is None:
-            keys.collects_nothing()
+        keys.collects_nothing()
         found: list[Reply] = []
-        for index in self._matches(keys):
+        for index in keys.collected(self._matches(keys), lambda index: 0):
             found.append(index)
             if len(found) == (1 if self.count is None else self.count):
                 break

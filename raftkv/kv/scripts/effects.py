@@ -77,9 +77,9 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Effects).decode
 
 
-def reply_room(session: bytes) -> int:
-    """The `ReplyRoom` of a dry run, which needs replies only for its effects."""
-    return MAX_EFFECT_BYTES
+def keeps_reply(session: bytes, sequence: int, kept_bytes: int) -> bool:
+    """The `KeepsReply` of a dry run, which needs replies only for its effects."""
+    return kept_bytes < MAX_EFFECT_BYTES
 
 
 def encode_effects(

@@ -60,7 +60,7 @@ REPLY_RESERVE_FACTOR: Final = 4
 OVERRUN_FACTOR: Final = 4
 ENTRY_REPLY_BYTES: Final = 160 << 20
 """Below machine version 10, the multiple of the reply budget at which the long replies to writes are dropped, and
-those that one entry may add until then. That is more than fits an entry of pops, whose replies are the only copy."""
+those that one entry may add until then. The reply to a pop is never dropped, because it is the only copy."""
 
 SLOW_COMMANDS_PER_ITERATION: Final = 10
 """The slow local commands executed in a loop iteration. The slowest, COMMAND DOCS, takes about 1 ms."""

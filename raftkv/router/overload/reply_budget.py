@@ -7,8 +7,8 @@ level      held                    effect
 =========  ======================  ==================================================================================
 tight      the budget              A read with a long reply is undone, and waits (`replicated.read_execution`).
 exhausted  twice the budget        Writes that return stored values wait too. Only they can get this far.
-overrun    four times the budget   Their long replies are dropped. Only below machine version 10, whose log does not
-                                   limit the replies to the writes that are in it already (`kv.deferral`).
+overrun    four times the budget   Their long replies are dropped, except those of pops. Only below machine version
+                                   10, whose log does not limit the replies to its writes (`kv.deferral`).
 =========  ======================  ==================================================================================
 
 While anything waits, the server is quicker to disconnect a client that holds part of the budget and reads nothing.

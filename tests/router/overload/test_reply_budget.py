@@ -250,15 +250,23 @@ def test_a_queued_pop_does_not_happen_once_its_client_has_hung_up(node):
     assert (node.answers(3), node.answers()) == ([], [b"v"])
 
 
-@pytest.mark.parametrize(("version", "expected"), [(9, DROPPED), (10, HUGE)], ids=["9", "10"])
-def test_only_an_old_entry_drops_a_reply_when_the_budget_is_overrun(version, expected):
+@pytest.mark.parametrize(
+    ("version", "request_", "is_dropped"),
+    [
+        (9, "GETEX huge", True),
+        (10, "GETEX huge", False),
+        (9, "GETDEL huge", False),
+        (9, f"RAFTKV.ONCE {'ab' * 16} 1 0 GETDEL huge", False),
+    ],
+)
+def test_an_overrun_budget_drops_only_the_replies_of_old_entries_that_pop_nothing(version, request_, is_dropped):
     node = RouterHarness(version=version, reply_budget_bytes=BUDGET)
     node.lead()
-    burst(node, "GETEX huge", clients=[1])
+    burst(node, "SET a b", f"RAFTKV.SESSION {'ab' * 16}", request_, clients=[1])
     for number in range(2 * OVERRUN_FACTOR):
         node.router.reply_budget.hold(100 + number, BUDGET)
     settle(node)
-    assert node.answers() == [expected]
+    assert node.answers()[-1] == (DROPPED if is_dropped else HUGE)
 
 
 @pytest.mark.long
