@@ -1,6 +1,7 @@
 """Nodes at the top of a script, which `multiprocessing` runs again in its fork server and its spawned children."""
 
 import multiprocessing
+import runpy
 import sys
 from contextlib import contextmanager
 from multiprocessing.reduction import ForkingPickler
@@ -126,10 +127,11 @@ def test_a_child_restores_the_backup_of_its_parent_only_after_that_has_closed_it
 
 
 @pytest.mark.long
-def test_a_child_that_imports_the_module_of_an_ephemeral_node_gets_no_address_but_may_start_its_own(request):
+def test_a_child_that_imports_the_module_of_an_node_gets_no_address_but_may_start_its_own(request, tmp_path):
+    (tmp_path / "store.py").write_text("import raftkv; node = raftkv.Node(None).start()")
+
     def import_store():
-        module = {"__name__": "shop.store", "Node": Node}
-        exec("node = Node(None).start()", module)  # noqa: S102
+        module = runpy.run_path(str(tmp_path / "store.py"), run_name="store")
         request.addfinalizer(module["node"].close)
         return module["node"]
 
