@@ -57,11 +57,15 @@ class Completion:
         record = self._file.record
         return record if record is not None and record.recovery.id == self._io.network.info.cluster_id else None
 
+    def awaited(self) -> list[NodeId]:
+        """Return the nodes that have yet to join the epoch."""
+        return [] if (record := self.record) is None or record.is_done else self._awaited(record.recovery)
+
     def waits_for(self) -> str:
         """Return why the recovery is not complete; empty if it is, or if there is none."""
         if (record := self.record) is None or record.is_done:
             return ""
-        if awaited := self._awaited(record.recovery):
+        if awaited := self.awaited():
             return f"{', '.join(awaited)} {'has' if len(awaited) == 1 else 'have'} not joined the new epoch"
         return self._obstacle
 

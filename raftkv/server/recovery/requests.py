@@ -129,6 +129,7 @@ class RecoveryRequests:
         """Answer from the running node. Call it before that listens, and call `close` afterwards."""
         self._io, self._completion = io, Completion(self._settings, self._file, io, self._events)
         io.reporter.unfinished_recovery = self._completion.waits_for
+        io.node.replica.versions.awaited = self._completion.awaited
         self._follow(io, self._completion)
 
     def close(self) -> None:
