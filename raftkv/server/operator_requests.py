@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from raftkv import __version__
 from raftkv.codec.operator_requests import Failed, Reply, Request, decode_operator_message
-from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
+from raftkv.errors import InvalidRequest, ProtocolError, RaftkvError, Unavailable
 
 _Request = TypeVar("_Request", bound=Request)
 
@@ -31,6 +32,10 @@ class OperatorRequests:
         """Return the reply to the request in `data`. `has_secret` says that its sender has proved the cluster secret."""
         try:
             request = decode_operator_message(data)
+        except ProtocolError as error:
+            advice = f"{self._name} runs release {__version__}; use the raftkv command of that release"
+            return Failed(ProtocolError.__name__, f"{advice} ({error})")
+        try:
             if type(request) not in self._handlers:
                 raise Unavailable(f"{self._name} cannot serve this request in its present state")
             handler, needs_secret = self._handlers[type(request)]

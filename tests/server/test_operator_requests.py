@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
+from raftkv import __version__
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.codec.operator_requests import Describe, Done
 from raftkv.errors import BackupError, InvalidRequest, StorageError, Unavailable, Uncertain
+from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.peer_host import StartingHost
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address
@@ -67,3 +69,9 @@ def test_the_error_of_a_handler_reaches_the_operator(run, raised, seen):
 def test_a_request_without_a_reply_is_uncertain(run):
     with pytest.raises(Uncertain):
         run(ask(lambda request: asyncio.Event().wait(), timeout_s=0.05))
+
+
+def test_the_answer_to_an_unknown_request_names_the_command_to_use():
+    """The command of release 2.0 prints it as it is."""
+    reply = asyncio.run(OperatorRequests("n1").answer(b"\x91\x7f", has_secret=True))
+    assert f"n1 runs release {__version__}; use the raftkv command of that release" in reply.reason
