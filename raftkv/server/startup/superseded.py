@@ -30,5 +30,6 @@ def why_superseded(settings: NodeSettings, disk: Disk) -> str:
         return ""
     return (
         f"at an earlier start {identity.node} found that {reason}. To go on with this node's data instead, stop all "
-        f"nodes of that epoch, move their directories away, and delete {settings.data_dir}/{SUPERSEDED_PATH}"
+        f"nodes of that epoch, move their directories away, and delete {settings.data_dir}/{SUPERSEDED_PATH}. If that "
+        "epoch has written to the backup, then delete its log with `raftkv backup prune LOCATION --log NAME`"
     )
