@@ -26,11 +26,13 @@ class GroupBackup(Struct, frozen=True, array_like=True):
         location: its stored `backup_to`, or empty.
         is_moving: it has yet to finish a move there.
         has_arrived: it has finished that, or has a verified backup there.
+        machine_version: the version in force, which decides the releases that can lead the group.
     """
 
     location: Annotated[str, Meta(max_length=1_000)]
     is_moving: bool
     has_arrived: bool
+    machine_version: int
 
 
 class Report(Struct, frozen=True, array_like=True, tag=1):

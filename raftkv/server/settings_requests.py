@@ -106,6 +106,8 @@ class SettingsRequests:
             raise Unavailable(f"{self._own.name} is stopping")
         if self._ends_move(request.wanted):
             raise Busy(self._backups.fault() or "the leader has not finished moving the backup")
+        if request.wanted.moving_from and request.expected.moving_from is None:
+            self._backups.move.check_beginning()
         entry = self._node.settings.propose(request.expected, request.wanted, monotonic_ms())
         self._node.driver.wake()
         while replica.applied_index < entry.index:

@@ -11,15 +11,17 @@ from raftkv.admin.peer_ports import PeerPorts
 from raftkv.backup.location import LocalDirectory
 from raftkv.backup.moved import MOVED_FILE, record_move
 from raftkv.codec.operator_requests import Done, ReadSettings, SettingsReport, StoreSettings
+from raftkv.continuous import requests
 from raftkv.errors import Unavailable
 from raftkv.net.addresses import Address
+from raftkv.server.backup.move import BackupMove
 from tests.cluster_settings.nodes import SECRET, Nodes, command, holds
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_logging")]
 
 
-def cluster(home):
-    return Nodes(home, backup_to=home / "old", backup_log_ms=20)
+def cluster(home, **settings):
+    return Nodes(home, backup_to=home / "old", backup_log_ms=20, **settings)
 
 
 @contextmanager
@@ -69,3 +71,16 @@ def test_a_survivor_that_has_missed_a_move_is_not_recovered_offline(tmp_path):
         nodes.save("first")
     record_move(LocalDirectory(tmp_path / "old"), "raftkv", "s3://new")
     assert "s3://new" in command("recover", "--data-dir", tmp_path / "n1", "--cluster-name", "raftkv", exit_code=1)
+
+
+def test_while_release_2_could_lead_no_move_begins_and_its_own_move_gets_no_arrival_mark(tmp_path):
+    """Such a leader would count writes in a location that refuses restores."""
+    new = tmp_path / "old" / "new"
+    with cluster(tmp_path, max_machine_version=9) as nodes, mock.patch.object(requests, "arrive") as arrive:
+        nodes.save("first")
+        assert "max_machine_version on n1" in nodes.config("set", "backup_to", new, exit_code=1)
+        assert not new.exists()
+        with mock.patch.object(BackupMove, "check_beginning"):
+            nodes.config("set", "backup_to", new)
+        assert holds(new, "first")
+        arrive.assert_not_called()

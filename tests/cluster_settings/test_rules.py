@@ -1,5 +1,8 @@
 """The rules of the stored settings that need no running node."""
 
+from contextlib import nullcontext
+from unittest import mock
+
 import pytest
 
 from raftkv.backup.location import LocalDirectory
@@ -9,7 +12,7 @@ from raftkv.codec.peer_messages import BackupSetup
 from raftkv.continuous.header import Header
 from raftkv.continuous.moving import check_vacant, leave
 from raftkv.continuous.requests import Open, RecordMove, Session
-from raftkv.errors import BackupError, InvalidSettings
+from raftkv.errors import BackupError, Busy, InvalidRequest, InvalidSettings
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.cluster_settings import NO_SETTINGS, ClusterSettings
 from raftkv.kv.restore import begin_restored_state
@@ -17,6 +20,8 @@ from raftkv.kv.state_machine import KvMachine
 from raftkv.node.backup_agreement import judge
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration
+from raftkv.server.backup.move import BackupMove
+from raftkv.slots import HOME
 from tests.continuous.model import Cluster, founded, next_epoch_of, running
 from tests.kv.driver import START_MS, empty_store
 
@@ -196,3 +201,18 @@ def test_a_backup_does_not_move_to_another_cluster_or_beside_encrypted_backups()
     for key, source in (None, cluster.source), (cluster.key, founded(incarnation=2).source):
         with pytest.raises(BackupError):
             check_vacant(cluster.bucket.root, key, source)
+
+
+@pytest.mark.parametrize(
+    ("other", "binds", "refusal"), [(9, False, InvalidRequest), (None, None, Busy), (10, True, None)]
+)
+def test_the_home_group_begins_a_move_only_once_every_group_has_the_version(other, binds, refusal):
+    """A mark covers all groups, and the others must follow a move that has begun."""
+    node = mock.Mock(**{"replica.versions.applied": 10, "shards.versions_of_others.return_value": {"g2": other}})
+    move = BackupMove(None, node, None, None, None)
+    assert move.binds_every_leader() is binds
+    node.replica.machine.shards.group = HOME
+    with pytest.raises(refusal) if refusal else nullcontext():
+        move.check_beginning()
+    node.replica.machine.shards.group = "g3"
+    move.check_beginning()

@@ -194,6 +194,15 @@ def the_new_location_is_restored_too_early(patch):
     patch.setattr(requests, "arrive", lambda location, cluster_name, old: None)
 
 
+@plant(
+    "backup-move",
+    by=in_directory(test_moves.test_while_release_2_could_lead_no_move_begins_and_its_own_move_gets_no_arrival_mark),
+)
+def a_move_begins_at_any_version(patch):
+    """A leader of release 2.0 takes over, and counts writes in a location that refuses restores."""
+    patch.setattr(move, "MOVE_VERSION", 9)
+
+
 @plant("backup-move", by=by(test_rules.test_only_a_restore_in_place_inherits_the_location))
 def a_restore_forgets_the_move(patch):
     """A cluster that is recovered during a move never marks the old location."""

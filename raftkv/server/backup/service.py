@@ -111,6 +111,7 @@ class BackupService:
             )
             self.schedule.may_upload = self._may_upload
             self.schedule.doubt = self._doubt
+            self.schedule.marks_arrival = self.move.binds_every_leader
             self.schedule.moving_from = self._stored.moving_from
 
     def _may_upload(self) -> bool:
@@ -295,7 +296,8 @@ class BackupService:
     def _group_report(self) -> GroupBackup:
         stored = self._node.settings.latest
         is_moving = stored.moving_from is not None
-        return GroupBackup(stored.backup_to, is_moving, has_arrived=not is_moving or self.has_verified_backup())
+        has_arrived = not is_moving or self.has_verified_backup()
+        return GroupBackup(stored.backup_to, is_moving, has_arrived, self._node.replica.versions.applied)
 
     def failure(self) -> str:
         """Return why the backup with the present settings fails, if it does."""
