@@ -127,7 +127,7 @@ def test_a_child_restores_the_backup_of_its_parent_only_after_that_has_closed_it
 
 
 @pytest.mark.long
-def test_a_child_that_imports_the_module_of_an_node_gets_no_address_but_may_start_its_own(request, tmp_path):
+def test_a_child_that_imports_the_module_of_a_node_gets_no_address_but_may_start_its_own(request, tmp_path):
     (tmp_path / "store.py").write_text("import raftkv; node = raftkv.Node(None).start()")
 
     def import_store():
