@@ -17,7 +17,6 @@ from raftkv.client.operation import BlockingOperations, result_of
 from raftkv.client.pipeline import AtomicQueue, DeferredWrites
 from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, Refused
-from raftkv.kv.key_access import WRITE
 
 WHOLE_DATABASE: Final = ("FLUSHALL", "FLUSHDB", "SWAPDB")
 """The writes that change keys without naming them."""
@@ -101,6 +100,7 @@ def _keys(args: Sequence[bytes], *, only_written: bool) -> Iterator[bytes]:
     """Yield the keys that a request names. The name of a lock, a task queue or a channel is no key."""
     from raftkv.kv.acl.targets import keys_in, wrapped_in  # the command table takes long to import
     from raftkv.kv.commands.table import find_subcommand, spec_of
+    from raftkv.kv.key_access import WRITE
     from raftkv.kv.replies import CommandError
 
     try:

@@ -12,7 +12,6 @@ from typing import Any, Final, NoReturn, Protocol
 
 from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.replies import fail
-from raftkv.kv.size_limits import MAX_LOOKUP_BYTES
 from raftkv.kv.store import Part, Rows, column
 
 MAX_BACKGROUND_READ_STEPS: Final = 40_000_000
@@ -47,7 +46,7 @@ class BackgroundKeyspace(MeteredKeyspace):
 
     @property
     def lookup_bytes(self) -> int:
-        return min(MAX_LOOKUP_BYTES, self._max_bytes)
+        return min(super().lookup_bytes, self._max_bytes)
 
     def elements(self, start: bytes, end: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
         found = super().elements(start, end, backwards=backwards)
