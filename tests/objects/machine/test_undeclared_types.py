@@ -159,7 +159,7 @@ def test_a_hook_gets_the_members_of_an_edited_enum_by_name_and_a_deleted_one_as_
 
 @pytest.mark.parametrize(
     "others",
-    [[], ["LOW HIGH", "LOW HIGH"], ["LOW MEDIUM"], ["LOW HIGH", "LOW HIGH TOP"], ["LOW MEDIUM", "LOW HIGH ALL"]],
+    [[], ["LOW HIGH", "LOW HIGH"], ["LOW HIGH", "LOW MEDIUM"], ["LOW MEDIUM", "LOW HIGH ALL"]],
 )
 def test_a_hook_is_refused_unless_one_enum_is_the_saved_one(others):
     old = Enum("Priority", "LOW HIGH")
@@ -167,32 +167,23 @@ def test_a_hook_is_refused_unless_one_enum_is_the_saved_one(others):
         given_to_hook([*old], list[old], *(Enum("Other", members) for members in others))
 
 
-def test_a_hook_gets_the_declared_enum_although_another_is_more_like_the_saved_one():
-    old, new = Enum("Light", "ON OFF"), Enum("Light", "ON OFF DIM BROKEN")
+@pytest.mark.parametrize("is_declared_now", [False, True])
+@pytest.mark.parametrize("other_members", ["ON OFF", "ON OFF ALL", "ON IDLE"])
+def test_of_several_similar_enums_a_hook_gets_the_one_that_the_class_names(other_members, is_declared_now):
+    old, new, other = Enum("Light", "ON OFF"), Enum("Light", "ON OFF DIM"), Enum("Fan", other_members)
     before = make_dataclass("Room", [("light", old), ("size", str)])
-    after, given = make_dataclass("Room", [("light", new), ("size", int)]), []
+    after, given = make_dataclass("Room", [("light", new if is_declared_now else other), ("size", int)]), []
 
     def hook(saved):
         given.append(saved["part"]["light"])
-        return {"part": saved["part"] | {"size": 1}}
+        return {"part": {"light": (new if is_declared_now else other).ON, "size": 1}}
 
-    reopened(before(old.ON, "1"), before, release(after, Enum("Filter", "ON OFF ALL"), hook=hook))
+    edited = release(after, new, other, hook=hook)
+    with pytest.raises(UnknownFormat, match=r"Fan or Light.*saved_enums = \{'part.light': TheEnum\}"):
+        reopened(before(old.ON, "1"), before, edited)
+    type(edited.machine).saved_enums = {"part.light": new}
+    reopened(before(old.ON, "1"), before, edited)
     assert given == [new.ON]
-    with pytest.raises(UnknownFormat, match="may be Former or Light"):
-        reopened(before(old.ON, "1"), before, release(after, Enum("Former", "ON OFF"), hook=hook))
-
-
-def test_of_two_equal_enums_a_hook_gets_the_one_that_is_declared_at_that_place():
-    old, twin, given = Enum("Light", "ON OFF"), Enum("Fan", "ON OFF"), []
-    before = make_dataclass("Room", [("light", old), ("size", str)])
-    after = make_dataclass("Room", [("light", old), ("size", int)])
-
-    def hook(saved):
-        given.append(saved["part"]["light"])
-        return {"part": saved["part"] | {"size": 1}}
-
-    assert reopened(before(old.ON, "1"), before, release(after, twin, hook=hook)).part == after(old.ON, 1)
-    assert given == [old.ON]
 
 
 @pytest.mark.parametrize("is_declared", [False, True])

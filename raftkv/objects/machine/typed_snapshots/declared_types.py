@@ -96,11 +96,7 @@ class _Recovery:
             correction = self._of_collection(value, path, place, found.get(step) or Correction())
             if correction.parts or correction.keys:
                 found[step] = correction
-        elif (
-            step not in found
-            and (place is None or self._everywhere)
-            and (scalar := self._of_scalar(value, path, place))
-        ):
+        elif step not in found and (place is None or self._everywhere) and (scalar := self._of_scalar(value, path)):
             found[step] = scalar
 
     def _of_collection(self, value: Any, path: str, place: Place | None, stored: Correction) -> Correction:
@@ -140,7 +136,7 @@ class _Recovery:
         records = (fields for known, fields in self._known.items() if not issubclass(known, Enum))
         return "dict" not in names and any(not fields.keys().isdisjoint(value) for fields in records)
 
-    def _of_scalar(self, value: Any, path: str, place: Place | None) -> Correction | None:
+    def _of_scalar(self, value: Any, path: str) -> Correction | None:
         names = self._shape[path]
         if value is None or type(value).__name__ in names:
             return None
@@ -150,7 +146,7 @@ class _Recovery:
         if "enum" not in names:
             return None
         if path not in self._enums:
-            self._enums[path] = self._enums_like(enum_members(self._shape, path), place or UNTYPED)
+            self._enums[path] = self._enums_at(path)
         member = self._member_for_hook(value, path) if self._everywhere else self._member(value, path)
         return None if member is None else self._finder.find(member, value, UNTYPED)
 
@@ -175,9 +171,8 @@ class _Recovery:
         if others:
             names = " or ".join(sorted(each.__name__ for each in self._enums[path]))
             raise HookRefused(
-                f"the migration needs the enum that the field {path} had, which may be {names}; until the state is "
-                "migrated, keep that field and the members of its enum, or keep only one of these enums in the "
-                "machine's module and annotations"
+                f"the migration needs the enum that the field {path} had, which may be {names}; name it in the class "
+                f"{self._kind.__name__} with the line `saved_enums = {{{path!r}: TheEnum}}`, or add that item to it"
             )
         member: Enum | None = enum.__members__.get(member_name(self._shape, path, value))
         if member is None:
@@ -186,17 +181,18 @@ class _Recovery:
                     member = enum(value)
         return member
 
-    def _enums_like(self, members: dict[str, str], place: Place) -> list[Any]:
-        """Return the known enums that may be the saved one, whose `members` map values to names.
+    def _enums_at(self, path: str) -> list[Any]:
+        """Return the known enums that may be the one saved at `path`: any that shares a member's name with it.
 
-        An edited enum may be any that shares a name with it. Beside an unchanged one, it must be declared at `place`,
-        or have only gained or only lost members.
+        For a hook, the class may say which it is. Without one, an unchanged enum rules out those that have both gained
+        and lost members.
         """
+        if self._everywhere and (stated := getattr(self._kind, "saved_enums", {}).get(path)):
+            return [kind for kind in self._known if kind is stated and issubclass(kind, Enum)]
+        members = enum_members(self._shape, path)
         saved, named = {*members.values()}, self._finder.known.names
         names = {kind: {*own.values()} for kind, own in self._known.items() if issubclass(kind, Enum) and named[kind]}
         related = [kind for kind, own in names.items() if own & saved]
-        unchanged = [kind for kind in related if self._known[kind] == members]
-        if declared := [kind for kind in unchanged or related if kind in place.enums]:
-            return declared
-        close = [kind for kind in related if names[kind] <= saved or names[kind] >= saved or kind in place.enums]
-        return close if unchanged or (self._everywhere and not close) else related
+        if self._everywhere or all(self._known[kind] != members for kind in related):
+            return related
+        return [kind for kind in related if names[kind] <= saved or names[kind] >= saved]
