@@ -277,7 +277,7 @@ class Method:
     def copy_for_caller(self, result: object, plain: object) -> Any:
         """Return the `plain` copy of `result`, or one that also has the scalars and members of its untyped places."""
         try:
-            if self._untyped_result.surely_kept(result, plain):
+            if self._untyped_result.surely_kept(result):
                 return plain
             split, converted = self._untyped_result.split(result)
             if not converted:

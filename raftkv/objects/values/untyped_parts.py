@@ -7,6 +7,7 @@ tuples, sets and records, which become lists and dicts.
 
 from __future__ import annotations
 
+import marshal
 from collections.abc import Callable
 from datetime import time, timedelta
 from decimal import Decimal
@@ -48,11 +49,13 @@ class UntypedParts:
     def __init__(self, kind: Any) -> None:
         self.exist = any(isinstance(each, _UNTYPED) for each in types_in(kind))
         self._kind = inspect.type_info(kind)
-        self._has_records = any(isinstance(each, inspect.StructType | inspect.DataclassType) for each in types_in(kind))
 
-    def surely_kept(self, value: object, decoded: object) -> bool:
-        """Return True only if `split` would find nothing, but sooner. A record's own ``==`` may skip a field."""
-        return not self.exist or (not self._has_records and bool(decoded == value))
+    def surely_kept(self, value: object) -> bool:
+        """Return True only if `split` would find nothing, but sooner. It runs none of the program's code."""
+        try:
+            return not self.exist or bool(marshal.dumps(value))  # accepts only the exact built-in types
+        except ValueError:
+            return False
 
     def split(self, value: object) -> tuple[object, list[Leaf]]:
         """Return `value`, which must fit the type, for `encode_leaves`; and the leaves that would arrive converted."""
@@ -137,7 +140,7 @@ def _converted_form(part: object) -> str | None:
     if is_numpy_scalar(part):
         part = plain_scalar(part)
     if isinstance(part, Enum):
-        return None if part == part.value else f"its value, {part.value!r}"
+        return None if isinstance(part, type(part.value)) else f"its value, {part.value!r}"
     if isinstance(part, datetime) and part.utcoffset() is not None:
         return None
     return "text" if isinstance(part, _STORED_AS_TEXT) else None

@@ -81,6 +81,18 @@ def test_an_untyped_result_keeps_its_scalars_and_is_recorded_as_older_programs_r
     assert state.outcomes.receipt(b"id")[b"id"].result == result_digest(plain)
 
 
+@pytest.mark.parametrize("equals", [lambda self, other: True, lambda self, other: self.price == other.price])
+def test_the_equality_of_a_record_does_not_decide_whether_its_scalars_are_kept(equals):
+    row = dataclasses.make_dataclass("Row", ["price"], namespace={"__eq__": equals}, eq=False)
+
+    class Table(raftkv.Machine):
+        @raftkv.query
+        def rows(self) -> list:
+            return [row(Decimal(7))]
+
+    assert MachineState(Table).query("rows", (), {}, False) == [{"price": Decimal(7)}]
+
+
 def test_a_result_is_searched_for_scalars_only_if_it_may_differ_from_its_plain_copy(monkeypatch):
     @dataclasses.dataclass
     class Row:
