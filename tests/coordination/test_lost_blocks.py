@@ -72,6 +72,16 @@ def test_what_another_thread_has_seen_does_not_hide_a_loss(client, name, kind, l
         lose_in_block(kind(client, name), client, after=look_elsewhere)
 
 
+def test_another_thread_that_takes_the_event_does_not_hide_a_loss(client, name):
+    def look_elsewhere(held):
+        pool.submit(copy_context().run, lambda: held.lost.is_set()).result()
+
+    with ThreadPoolExecutor(1) as pool:
+        look_elsewhere(lock := raftkv.Lock(client, name))
+        with pytest.raises(raftkv.LockLost):
+            lose_in_block(lock, client, after=look_elsewhere)
+
+
 def test_the_event_may_be_taken_before_the_block(client, name):
     lock = raftkv.Lock(client, name)
     lost = lock.lost
