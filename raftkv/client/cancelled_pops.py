@@ -21,11 +21,11 @@ from raftkv.client import outside_writes
 from raftkv.client.aio import PATIENCE_S, AsyncClient, AsyncPool
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import raise_error, unwrap_transaction
-from raftkv.client.protocol import Broken, Effect, Exchange, Outcome, Slot, Via
+from raftkv.client.protocol import CLOSED, Broken, Effect, Exchange, Outcome, Slot, Via
 from raftkv.client.session import ONCE
 from raftkv.client.shards import routing
 from raftkv.client.transaction import Attempt, TransactionFlow
-from raftkv.errors import RaftkvError, Refused, ReplyError
+from raftkv.errors import RaftkvError, Refused, ReplyError, Unavailable
 from raftkv.events import event_logger
 
 _events: Final = event_logger()
@@ -46,9 +46,13 @@ async def pop(
     end_s = monotonic() + client._timeout_s
     call = _Call(client, pool, await pool.take(client._timeout_s, commands, client._view), commands, end_s)
     ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    client._pool.close_after(ended)
+    client._pool.close_after(ended, call.withdraw)
     try:
         return await call.run()
+    except ReplyError as error:
+        if call.is_withdrawn:
+            raise Unavailable(CLOSED) from error
+        raise
     except asyncio.CancelledError:
         if call.is_open:
             pool.core.abandoned_writes += 1
@@ -85,7 +89,7 @@ class _Call:
         self, client: AsyncClient[bytes], pool: AsyncPool, conn: Any, commands: Sequence[AnyCommand], end_s: float
     ) -> None:
         self._pool, self._conn, self._commands = pool, conn, commands
-        self._timeout_s = client._timeout_s
+        self._timeout_s, self._client_pool = client._timeout_s, client._pool
         core, left_s, view = pool.core, end_s - monotonic(), client._view
         self._flow: TransactionFlow
         if len(commands) > 1:
@@ -99,6 +103,7 @@ class _Call:
         self._sender: Slot | None = None
         """The slot in whose session the pop was last sent."""
         self._is_cancelled = False
+        self.is_withdrawn = False
         self.is_open = True
         """Whether it has yet to give its connection back."""
 
@@ -110,8 +115,10 @@ class _Call:
                 effect = self._effect = self._flow.send(outcome)
                 slot, inner = self._located(effect)
                 if type(inner) is Exchange and ONCE in inner.data:
+                    if self._sender is None and self._client_pool.is_closing:
+                        raise Unavailable(CLOSED)
                     self._sender = slot
-                    if self._is_cancelled:
+                    if self._is_cancelled or self._client_pool.is_closing:
                         await self._withdraw(slot)
                 outcome = await self._conn.do(effect)
         except StopIteration as stop:
@@ -123,7 +130,7 @@ class _Call:
                 self._give_back()
             raise
         is_refused = isinstance(outcomes, list) and isinstance(outcomes[0], Refused)
-        if self._is_cancelled and self._sender is not None and is_refused:
+        if (self._is_cancelled or self.is_withdrawn) and self._sender is not None and is_refused:
             self._sender.session.renew()  # the number is free again, but its withdrawal may still arrive
         self._give_back()
         results = unwrap_transaction(outcomes)
@@ -138,6 +145,12 @@ class _Call:
         except Refused, ReplyError:  # nothing was removed; a withdrawn pop gets such an error
             return
         await put_back(results)
+
+    async def withdraw(self) -> None:
+        """End the wait of a pop that is still running in its caller's task."""
+        slot, inner = self._located(self._effect)
+        if self.is_open and not self._is_cancelled and type(inner) is Exchange and ONCE in inner.data:
+            await self._withdraw(slot)
 
     async def _resume(self) -> Outcome:
         """Return the outcome of the interrupted effect. A large reply is not stored, so keep reading it if possible."""
@@ -154,6 +167,7 @@ class _Call:
     async def _withdraw(self, slot: Slot) -> None:
         """End the wait of the pop in the session of `slot`. If this fails, the pop waits for its value or its timeout."""
         if self._commands[0].waits_s and slot.address is not None:
+            self.is_withdrawn = True
             requests = slot.session.withdrawal(self._commands[0].args)
             await self._do(slot, self._pool.core.probe(slot.address, requests, 2, self._timeout_s))
 

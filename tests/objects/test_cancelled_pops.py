@@ -138,6 +138,30 @@ def test_the_end_of_a_block_waits_for_a_pop_that_was_cancelled_and_not_awaited(
         assert reader.client.llen("closing") == 1
 
 
+@pytest.mark.parametrize("count", [0, 100])
+def test_consumers_that_run_on_at_the_end_of_a_block_are_refused_and_lose_nothing(node, monkeypatch, count):
+    name, taken = f"running {count}", []
+
+    async def consume(jobs):
+        while True:
+            taken.append(await jobs.get(timeout=None))
+
+    async def main():
+        async with raftkv.connect_async(node.url) as client:
+            jobs = aio.ReplicatedQueue(client, name).within(DEADLINE_SECONDS)
+            for job in range(count + 1):
+                await jobs.put(job)
+            consumers = [asyncio.create_task(consume(jobs)) for _ in range(8)]
+            while not taken:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+        assert all(consumer.done() for consumer in consumers)
+        assert {type(consumer.exception()) for consumer in consumers} == {raftkv.Unavailable}
+
+    monkeypatch.setattr(aio_client, "PATIENCE_S", DEADLINE_SECONDS)
+    asyncio.run(main())
+    assert len(taken) + node.client.llen(name) == count + 1
+
+
 def test_a_value_returns_under_another_ack_level(node):
     """The pop is then sent together with another request, so its reply comes from the session."""
 
