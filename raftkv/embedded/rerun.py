@@ -43,7 +43,9 @@ class Origin:
 def _module_frame() -> FrameType | None:
     frame = inspect.currentframe()
     while frame is not None and frame.f_code.co_name != "<module>":
-        frame = frame.f_back
+        # A forked child has its parent's frames below this one.
+        is_start = (frame.f_globals.get("__name__"), frame.f_code.co_name) == ("multiprocessing.process", "_bootstrap")
+        frame = None if is_start else frame.f_back
     return frame
 
 

@@ -3,13 +3,14 @@
 import multiprocessing
 import runpy
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from multiprocessing.reduction import ForkingPickler
 
 import pytest
 
 from raftkv import DirectoryInUse, InvalidRequest, InvalidSettings, Node, ReplicatedDict
 from raftkv.embedded.host_checks import started_nodes
+from raftkv.embedded.rerun import importing_module
 from raftkv.storage.disk import LOCK_PATH, OsDisk
 from tests.objects.conftest import node_at
 from tests.waiting import run_program
@@ -141,3 +142,30 @@ def test_a_child_that_imports_the_module_of_a_node_gets_no_address_but_may_start
             _ = import_store().url
         with Node(None) as scratch:
             assert scratch.url
+
+
+@pytest.mark.long
+def test_a_child_may_import_the_module_of_a_node_that_is_closed_or_has_another_backup(tmp_path):
+    def imported(**settings):
+        module = {"__name__": "shop.tenant", "Node": Node, "settings": settings}
+        exec("node = Node(None, **settings).start()", module)  # noqa: S102
+        return closing(module["node"])
+
+    with imported():
+        pass
+    (ours := tmp_path / "ours").mkdir()
+    (theirs := tmp_path / "theirs").mkdir()
+    with imported(backup_to=ours), in_a_child():
+        for settings in {}, {"backup_to": theirs, "restore_if_empty": True}:
+            with imported(**settings) as node:
+                assert node.url
+        with pytest.raises(InvalidSettings, match="after the parent has closed"):
+            imported(backup_to=ours, restore_if_empty=True)
+
+
+def test_a_forked_child_is_not_within_the_import_that_has_started_it():
+    child = {"__name__": "multiprocessing.process", "ask": importing_module}
+    exec("def _bootstrap(): return ask()", child)  # noqa: S102
+    module = child | {"__name__": "app"}
+    exec("found = ask(), _bootstrap()", module)  # noqa: S102
+    assert module["found"] == ("app", None)
