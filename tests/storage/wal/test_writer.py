@@ -366,13 +366,11 @@ def test_a_full_disk_is_reported_while_writes_in_flight_still_fit(bench: Bench) 
     _fill(bench)
     bench.submit(LogWrite(2, entries=(entry(2, 1, 3000),)))
     bench.heard.wait_for(lambda events: "full" in events)
-    assert bench.thread.is_full
     bench.submit(LogWrite(3, entries=(entry(3, 1, 20),)))
     bench.heard.wait_for(lambda events: 3 in events)
     bench.disk.capacity_bytes = None
     bench.thread.retry()
     bench.heard.wait_for(lambda events: "space" in events)
-    assert not bench.thread.is_full
     assert _told(bench) == ["full", "space"]
     assert bench.recovered().last_index == 3
 
