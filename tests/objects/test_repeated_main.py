@@ -3,6 +3,7 @@
 import multiprocessing
 import runpy
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from multiprocessing.reduction import ForkingPickler
 
@@ -140,7 +141,8 @@ def test_a_child_that_imports_the_module_of_a_node_gets_no_address_but_may_start
     with in_a_child():
         with pytest.raises(InvalidRequest, match=ADVICE):
             _ = import_store().url
-        with Node(None) as scratch:
+        # A real child's stack has no module below its function, but that of a pytest-xdist worker does.
+        with ThreadPoolExecutor(1) as thread, thread.submit(lambda: Node(None).start()).result() as scratch:
             assert scratch.url
 
 
