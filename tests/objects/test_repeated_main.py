@@ -137,13 +137,17 @@ def test_a_child_that_imports_the_module_of_a_node_gets_no_address_but_may_start
         request.addfinalizer(module["node"].close)
         return module["node"]
 
+    def url_of_a_scratch_node():
+        with Node(None) as scratch:
+            return scratch.url
+
     assert import_store().url
     with in_a_child():
         with pytest.raises(InvalidRequest, match=ADVICE):
             _ = import_store().url
         # A real child's stack has no module below its function, but that of a pytest-xdist worker does.
-        with ThreadPoolExecutor(1) as thread, thread.submit(lambda: Node(None).start()).result() as scratch:
-            assert scratch.url
+        with ThreadPoolExecutor(1) as thread:
+            assert thread.submit(url_of_a_scratch_node).result()
 
 
 @pytest.mark.long
