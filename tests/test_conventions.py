@@ -109,6 +109,8 @@ PICKLES_ALLOWED = {
     "tests/objects/test_processes.py": "it reads only what it has pickled itself",
     "tests/fs/writers.py": "it reads only what it has pickled itself",
     "tests/fs/ways_to_write.py": "it only writes pickles, to compare their bytes",
+    "tests/objects/test_repeated_main.py": "it runs its own statements as a module's import would",
+    "raftkv/objects/values/untyped_parts.py": "it only asks whether marshal could write a value, and reads nothing",
     "raftkv/objects/syncobj/signed_pickle.py": "PySyncObj's programs replicate any object; what it reads has proved to come from a member",
     "raftkv/objects/syncobj/launcher.py": "it runs the program that its user names",
 }

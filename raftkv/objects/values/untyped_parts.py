@@ -52,8 +52,8 @@ class UntypedParts:
 
     def surely_kept(self, value: object) -> bool:
         """Return True only if `split` would find nothing, but sooner. It runs none of the program's code."""
-        try:
-            return not self.exist or bool(marshal.dumps(value))  # accepts only the exact built-in types
+        try:  # marshal accepts only the exact built-in types
+            return not self.exist or bool(marshal.dumps(value))  # type: ignore[arg-type]  # it raises for any other
         except ValueError:
             return False
 
