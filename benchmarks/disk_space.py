@@ -1,7 +1,5 @@
 """Recognize that the disk of the servers' data is the reason for a failure."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Each cell is the median of a figure. A figure that the run lacks leaves its cell empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path

@@ -6,8 +6,6 @@ One client sends sequential requests to the leader and to a follower of a local 
 killed repeatedly with SIGKILL under load, and every write that it acknowledged is looked up on its successor.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """Latencies as HDR histograms (1 µs to 1 hour, 3 significant digits), encoded as strings that can be merged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 HIGHEST_US = 3_600_000_000

@@ -1,7 +1,5 @@
 """Render a run as one HTML file that opens with a summary and contains its plots."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterable, Sequence
 from html import escape

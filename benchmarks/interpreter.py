@@ -4,8 +4,6 @@ Profile-guided optimisation (PGO) tunes the interpreter for a training workload,
 optimises across source files. A build from source enables neither by default.
 """
 
-from __future__ import annotations
-
 import re
 
 OPTIONS = {"PGO": "--enable-optimizations", "LTO": "--with-lto"}

@@ -1,7 +1,5 @@
 """Describe this machine and measure its CPU use and its fsync latency, which bounds every durable write."""
 
-from __future__ import annotations
-
 import os
 import platform
 import statistics

@@ -4,8 +4,6 @@ A machine's speed drifts by more than 5% within seconds, so only neighbouring bu
 cluster are not independent of each other. So each round starts new clusters, and the interval is taken over the rounds.
 """
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Shared matplotlib setup: plots are written to files, and the same data gives the same bytes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,10 +1,8 @@
 """Polling for a condition in another process, and the suite's two exceptions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 
 WAIT_SECONDS = 120.0
 

@@ -1,7 +1,5 @@
 """What a user should know before a run: missing systems, tools and packages, and a busy machine."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A minimal RESP client for setting up and probing servers."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The systems alternate (A B A B), so a machine that slows down during the run aff
 runs at a time, and each trial starts with empty data directories.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence

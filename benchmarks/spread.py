@@ -6,8 +6,6 @@ The client reads from three local nodes at a steady rate, well below their capac
 and later restarted. Throughout, each node is polled for the number of reads it has served.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """Format results as one table per scenario with a column per system, for both the terminal and the report."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ and ignores a group's options when a subcommand follows. Words after ``--`` are 
 invalid values are left to click.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """The health check of a container: ``python -m raftkv_cli.health_check URL`` fails unless its node answers with 200."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 import urllib.error

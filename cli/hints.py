@@ -3,8 +3,6 @@
 `raftkv.admin.reporter.Hint` lists them. A command line never includes a password.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -16,8 +14,8 @@ from urllib.parse import parse_qsl, urlencode
 import click
 
 from raftkv.admin.reporter import Hint
-from raftkv.text.advice import expand_advice
-from raftkv.text.terminal import CONTROLS
+from raftkv.support.text.advice import expand_advice
+from raftkv.support.text.terminal import CONTROLS
 
 _CONNECTION_KEY: Final = "raftkv.connection"
 _PASSWORD_FILE_KEY: Final = "raftkv.password_file"

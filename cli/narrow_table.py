@@ -1,7 +1,5 @@
 """Lays out a table that is too wide for the terminal, without truncating any cell."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Final

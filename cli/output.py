@@ -1,7 +1,5 @@
 """Output helpers: tables for people and JSON for programs, both with the same content and no control characters."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
@@ -14,7 +12,7 @@ import click
 import msgspec
 
 from raftkv.admin.effects import note_change
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.hints import complete_node_advice
 
 _COMMAND_LINE = re.compile(r"`raftkv [^`]*`")

@@ -1,11 +1,9 @@
 """Polling for a condition in another process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 
 Result = TypeVar("Result")
 POLL_SECONDS = 0.02

@@ -7,8 +7,6 @@ READY_PODS is a name that resolves while any pod is ready and not being deleted.
 stopping, or has no majority left to protect, so the hook ends.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

@@ -1,7 +1,5 @@
 """Support for commands that run for long: a progress bar, and cleaning up after SIGTERM or SIGHUP."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import threading

@@ -1,13 +1,11 @@
 """Shows what the operations of `raftkv.admin` report."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import AbstractContextManager
 from pathlib import Path
 
 from raftkv.admin.reporter import Hint, Progress, Reporter
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.hints import Connection
 from raftkv_cli.output import print_line, print_paragraph
 from raftkv_cli.progress import progress_bar

@@ -1,7 +1,5 @@
 """What ``--help`` prints for a command: the everyday options in full, and only the names of the rare ones."""
 
-from __future__ import annotations
-
 import copy
 import textwrap
 from typing import Final

@@ -7,8 +7,6 @@ Stop it at any time, even with `kill -9`, and run it again. It follows the links
 its state in the directory `crawl`. Each URL that it has seen is in exactly one of `todo`, `working` and `pages`.
 """
 
-from __future__ import annotations
-
 import queue
 import re
 import sys

@@ -8,8 +8,6 @@ The first process to claim a minute runs the job. The cluster orders the claims,
 failover. If the winner dies during the job, that minute is not retried: the job runs at most once per minute.
 """
 
-from __future__ import annotations
-
 import secrets
 import sys
 import time

@@ -8,8 +8,6 @@
 Kill an instance, and it leaves the list within its lease's 2 seconds. RAFTKV_URL selects another cluster.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -10,8 +10,6 @@
 There is no separate session server that could fail. Kill a worker, and its users stay logged in on the others.
 """
 
-from __future__ import annotations
-
 import secrets
 import sys
 

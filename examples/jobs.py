@@ -3,8 +3,6 @@
 Each process adds one job to a queue and takes one out. Start it in the same way as `votes.py`.
 """
 
-from __future__ import annotations
-
 import sys
 
 from raftkv.objects.syncobj import ReplCounter, ReplDict, ReplQueue, SyncObj, SyncObjConf

@@ -9,8 +9,6 @@ are fenced, so a leader that was paused (kill -STOP) and replaced cannot reuse a
 selects another cluster.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -6,8 +6,6 @@
 It needs the extra `fs`. RAFTKV_URL selects another cluster.
 """
 
-from __future__ import annotations
-
 import json
 import os
 

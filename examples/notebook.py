@@ -3,8 +3,6 @@
 It needs no data directory or port configuration, and leaves nothing behind.
 """
 
-from __future__ import annotations
-
 # %% Three nodes in this process
 import raftkv
 from raftkv.testing.cluster import Cluster

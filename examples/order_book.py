@@ -7,8 +7,6 @@
 Trading survives `kill -9` of any process. Check determinism here with `raftkv verify machine order_book:OrderBook`.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import field
 from typing import Annotated

@@ -8,8 +8,6 @@
 
 # ruff: noqa: S101  # the assertions show the results
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -9,8 +9,6 @@ Kill one process with `kill -9`, and the others keep counting. Restart it, and i
 change only the addresses.
 """
 
-from __future__ import annotations
-
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 

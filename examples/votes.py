@@ -7,8 +7,6 @@
 Each process exits when its standard input closes.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -7,8 +7,6 @@ Start a cluster and any number of workers, then submit some files. Kill workers 
     python word_count.py ../README.md ../CHANGELOG.md
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

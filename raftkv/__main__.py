@@ -1,7 +1,5 @@
 """Runs the command line as `python -m raftkv`. No other module imports this one."""
 
-from __future__ import annotations
-
 from raftkv_cli.__main__ import main
 
 if __name__ == "__main__":

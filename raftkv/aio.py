@@ -1,7 +1,5 @@
 """The replicated objects, coordination and tasks for asyncio: use ``raftkv.aio.Lock`` for ``raftkv.Lock``."""
 
-from __future__ import annotations
-
 from raftkv.coordination.barrier import AsyncBarrier as Barrier
 from raftkv.coordination.lease import AsyncLease as Lease
 from raftkv.coordination.lock import AsyncElection as Election

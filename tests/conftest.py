@@ -1,8 +1,6 @@
 """Options of the whole suite. pytest reads this file before it parses the command line only when tests/ or a path in it is named,
 or when `testpaths` leads here."""
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

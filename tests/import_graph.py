@@ -40,7 +40,7 @@ def _record_imports():
         return function(name, package)
 
     builtins.__import__, importlib.import_module = recording_statement, recording_function
-    lazy = importlib.import_module("raftkv._lazy")
+    lazy = importlib.import_module("raftkv.support.lazy")
     load = lazy._load
     lazy._load = lambda module, package: load(module, {"__name__": package["__name__"]})  # as at the first use
 

@@ -1,7 +1,5 @@
 """`python -m tests.repeat`: runs the slow tests that changed since a commit many times, beside a CPU load, to find races."""
 
-from __future__ import annotations
-
 import ast
 import os
 import subprocess

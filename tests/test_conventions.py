@@ -3,8 +3,6 @@
 Each rule reads the sources with `ast`; nothing of the project is imported. A rule that needs an exception names the file and why.
 """
 
-from __future__ import annotations
-
 import ast
 import gc
 import re
@@ -17,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.router.ordering import RequestOrder
+from raftkv.node.router.ordering import RequestOrder
 
 ROOT = Path(__file__).resolve().parent.parent
 MAX_FUNCTION_LINES = 75
@@ -45,34 +43,34 @@ OS_WITHOUT_FILES = {
 }  # fmt: skip
 FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvcrt"}
 FILES_ALLOWED: dict[str, str] = {
-    "raftkv/backup/child.py": "it uses pipes, and adjusts its own process in /proc",
-    "raftkv/backup/known_hosts.py": "it reads OpenSSH's files",
-    "raftkv/backup/location.py": "a backup is outside the data directory",
-    "raftkv/backup/restore.py": "it moves a finished directory into place, before any node runs there",
-    "raftkv/backup/s3_files.py": "it collects a part of an upload in a BytesIO",
-    "raftkv/backup/s3_requests.py": "it sends an upload from a BytesIO",
-    "raftkv/continuous/replay.py": "it verifies a backup in a temporary directory",
-    "raftkv/continuous/worker.py": "it ends its own process",
+    "raftkv/backup/full/child.py": "it uses pipes, and adjusts its own process in /proc",
+    "raftkv/backup/stores/known_hosts.py": "it reads OpenSSH's files",
+    "raftkv/backup/stores/location.py": "a backup is outside the data directory",
+    "raftkv/backup/full/unpack.py": "it moves a finished directory into place, before any node runs there",
+    "raftkv/backup/stores/s3_files.py": "it collects a part of an upload in a BytesIO",
+    "raftkv/backup/stores/s3_requests.py": "it sends an upload from a BytesIO",
+    "raftkv/backup/restore/replay.py": "it verifies a backup in a temporary directory",
+    "raftkv/backup/upload/worker.py": "it ends its own process",
     "raftkv/server/startup/empty_directory.py": "it deletes what an interrupted restore has left, before the node runs",
     "raftkv/fs/copies.py": "it asks glob whether a path is a pattern",
     "raftkv/fs/files.py": "its files are in the cluster, and derive from the classes of io",
     "raftkv/fs/unclosed.py": "it finds the wrappers of a file in the cluster by their class in io",
     "raftkv/fs/filesystem.py": "it asks glob whether a path in the cluster is a pattern",
-    "raftkv/history/archive.py": "the history is optional, and the simulator has none",
-    "raftkv/history/replay.py": "it deletes its scratch copy of a checkpoint",
-    "raftkv/history/spans.py": "the history is optional, and the simulator has none",
-    "raftkv/lua/child.py": "it reads the Lua files from the package",
-    "raftkv/lua/confinement.py": "it closes the descriptors of the Lua process",
-    "raftkv/lua/pipes.py": "it makes pipes, which hold no data",
-    "raftkv/lua/string_hash.py": "it reads the memory map of the Lua process",
-    "raftkv/standard_streams.py": "it opens /dev/null",
+    "raftkv/backup/history/archive.py": "the history is optional, and the simulator has none",
+    "raftkv/backup/history/replay.py": "it deletes its scratch copy of a checkpoint",
+    "raftkv/backup/history/spans.py": "the history is optional, and the simulator has none",
+    "raftkv/server/lua/child.py": "it reads the Lua files from the package",
+    "raftkv/server/lua/confinement.py": "it closes the descriptors of the Lua process",
+    "raftkv/server/lua/pipes.py": "it makes pipes, which hold no data",
+    "raftkv/server/lua/string_hash.py": "it reads the memory map of the Lua process",
+    "raftkv/support/standard_streams.py": "it opens /dev/null",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
     "raftkv/storage/state/checkpoints.py": "it copies the files that RocksDB opens by itself",
     "raftkv/storage/scratch_copy.py": "it links to the files of a real directory, for a reader",
     "raftkv/storage/usage.py": "it measures the real data directory for a metric",
-    "raftkv/forks.py": "it maps memory that has no file",
+    "raftkv/support/forks.py": "it maps memory that has no file",
     "raftkv/net/unix.py": "it opens the folder of a Unix socket, which holds no data",
     "raftkv/storage/change_counter.py": "its file is shared memory, which means nothing after a restart",
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
@@ -88,16 +86,16 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/fs/local_tree.py": "it lists the local files that a user uploads",
     "raftkv/server/http.py": "it reads the files of the live page from the package",
     "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
-    "raftkv/backup/hashes.py": "it resolves the path of the backups, for a report",
+    "raftkv/backup/stores/hashes.py": "it resolves the path of the backups, for a report",
     "raftkv/server/startup/preflight.py": "it examines a directory that no node has opened, and changes nothing",
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
-    "raftkv/resources.py": "it reads the limits of the process from /proc and /sys",
+    "raftkv/support/resources.py": "it reads the limits of the process from /proc and /sys",
     "raftkv/tls/authority.py": "it writes certificates, outside any data directory",
-    "raftkv/text/replacing.py": "it replaces users' files and certificates, outside any data directory",
+    "raftkv/support/text/replacing.py": "it replaces users' files and certificates, outside any data directory",
     "raftkv/tls/client.py": "it notices when a client's certificates change",
     "raftkv/tls/contexts.py": "OpenSSL loads a key only from a file",
-    "raftkv/text/files.py": "it reads the files that users write",
-    "raftkv/text/streams.py": "it converts a stream that it is given",
+    "raftkv/support/text/files.py": "it reads the files that users write",
+    "raftkv/support/text/streams.py": "it converts a stream that it is given",
     "raftkv/server/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
@@ -138,8 +136,9 @@ class Source:
 
     @property
     def part(self) -> str:
-        """The part of the package that the file belongs to: ``raft`` for raftkv/raft/log.py, ``replica`` for raftkv/replica/replica.py."""
-        return Path(self.path).parts[1].removesuffix(".py")
+        """The part of the package that the file belongs to: ``raft`` for raftkv/raft/log.py, ``replica`` for raftkv/node/replica/replica.py."""
+        parts = Path(self.path).with_suffix("").parts
+        return parts[2] if parts[1] == "node" and len(parts) > 3 else parts[1]
 
     @property
     def package(self) -> str:
@@ -203,6 +202,11 @@ def check(findings: list[str]) -> None:
     """Fail with one finding a line."""
     if findings:
         pytest.fail("\n".join(["", *findings]), pytrace=False)
+
+
+def test_each_pure_part_is_found():
+    """A part that has moved would otherwise pass every check."""
+    assert PURE.keys() <= {source.part for source in sources("raftkv")}
 
 
 def test_pure_parts_import_nothing_that_acts() -> None:
@@ -370,20 +374,17 @@ def test_every_module_has_a_docstring() -> None:
     )
 
 
-def test_annotations_are_never_evaluated() -> None:
-    """Each source module with code, except package files, begins with `from __future__ import annotations`. Tests need not."""
-    findings = []
-    for source in sources("raftkv", "cli", "benchmarks", "examples"):
-        if source.path.endswith(("__init__.py", "sitecustomize.py")):  # any Python may run the latter
-            continue
-        code = [
-            node
-            for node in source.tree.body
-            if not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant))
+def test_annotations_can_be_evaluated() -> None:
+    """`inspect.signature` evaluates annotations, and fails for a name that only type checkers import."""
+    check(
+        [
+            f"{source.path}: TYPE_CHECKING needs from __future__ import annotations"
+            for source in sources("raftkv", "cli", "benchmarks", "examples")
+            if not source.path.endswith("__init__.py")
+            and "TYPE_CHECKING" in (names := {name for _, _, name in imports(source)})
+            and "annotations" not in names
         ]
-        if code and not any(module == "__future__" and name == "annotations" for _, module, name in imports(source)):
-            findings.append(f"{source.path}: from __future__ import annotations is missing")
-    check(findings)
+    )
 
 
 def test_only_programs_print() -> None:
@@ -467,12 +468,12 @@ def test_the_library_logs_through_its_own_logger() -> None:
     """structlog's own default prints every event, so an embedded node would write to the program's output."""
     check(
         [
-            source.at(node, "use raftkv.events.event_logger()")
+            source.at(node, "use raftkv.support.events.event_logger()")
             for source in sources("raftkv")
             for node in source.nodes
             if isinstance(node, ast.Call)
             and dotted(node.func) == "structlog.get_logger"
-            and source.path != "raftkv/events.py"
+            and source.path != "raftkv/support/events.py"
         ]
     )
 
@@ -490,13 +491,13 @@ def test_tests_do_not_sleep() -> None:
 
 
 def test_the_library_is_out_of_reach_of_mocked_pauses_and_frozen_dates() -> None:
-    """`raftkv/polling.py` and `raftkv/dates.py` give the reasons. No application's test runs the exempt parts."""
-    exempt = ("raftkv/admin/", "raftkv/sim/", "raftkv/lua/child.py", "raftkv/dates.py")
+    """`raftkv/support/polling.py` and `raftkv/support/dates.py` give the reasons. No application's test runs the exempt parts."""
+    exempt = ("raftkv/admin/", "raftkv/sim/", "raftkv/server/lua/child.py", "raftkv/support/dates.py")
     instead = {
         "time.sleep": "polling.sleep",
         "asyncio.sleep": "asyncio.tasks.sleep",
-        "datetime.date": "raftkv.dates",
-        "datetime.datetime": "raftkv.dates",
+        "datetime.date": "raftkv.support.dates",
+        "datetime.datetime": "raftkv.support.dates",
     }
     check(
         [

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from raftkv import forks
+from raftkv.support import forks
 
 
 def test_each_process_has_its_own_value(monkeypatch):

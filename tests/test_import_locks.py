@@ -15,7 +15,7 @@ import pytest
 pytestmark = pytest.mark.long
 
 IMPORTED_BY_THEIR_PACKAGE = {
-    "raftkv._lazy",
+    "raftkv.support.lazy",
     "raftkv.objects.syncobj.hidden_modules",
     "raftkv.objects.syncobj.module_aliases",
     "raftkv.testing.hooks",

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.lua.process import LuaProcess
 from raftkv.net import unix
+from raftkv.server.lua.process import LuaProcess
 from raftkv.storage.meeting_point import MeetingPoint, socket_path
 from tests import processes
 from tests.lua.rig import Rig

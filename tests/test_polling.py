@@ -1,6 +1,6 @@
 """The loop that the command line and the benchmarks use to wait for other processes."""
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 
 
 def test_polling_ends_with_the_first_truthy_result():

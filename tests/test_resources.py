@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from raftkv.resources import physical_bytes, usable_bytes, usable_cpus
+from raftkv.support.resources import physical_bytes, usable_bytes, usable_cpus
 
 
 def write_cgroups(root, cgroup, files):

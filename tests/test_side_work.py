@@ -10,9 +10,9 @@ import structlog
 from structlog.testing import capture_logs
 
 import raftkv
-from raftkv.events import event_logger
 from raftkv.server import status
-from raftkv.side_work import SideWork
+from raftkv.support.events import event_logger
+from raftkv.support.side_work import SideWork
 from raftkv.testing import Cluster
 from tests.waiting import wait_until
 

@@ -1,7 +1,5 @@
 """Decides which tests and cases run in `make test`, in `make test-slow`, and only in `make test-all`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

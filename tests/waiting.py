@@ -3,8 +3,6 @@
 A shorter timeout belongs only in a test of that timeout.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -5,8 +5,6 @@ ended. A request waits for a leader and a connection until its timeout. It is se
 write is applied twice. Every request ends in exactly one call of `Phase.succeed` or `Phase.fail`.
 """
 
-from __future__ import annotations
-
 import select
 import selectors
 import time
@@ -17,7 +15,7 @@ from typing import Final
 import hiredis
 
 from raftkv.client.url import Address
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_bench.cluster_load.nodes import code, connect
 from raftkv_bench.cluster_load.phases import Phase, Request
 from raftkv_bench.cluster_load.routing import SILENT_S, Node, Routing

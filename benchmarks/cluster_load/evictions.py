@@ -5,8 +5,6 @@ master. The counter starts again at a restart and at CONFIG RESETSTAT, and a mas
 only a configuration that forbids eviction rules it out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.client.url import Address

@@ -1,13 +1,11 @@
 """What a Redis reports about its replication and its memory, from the replies to INFO, ROLE and HELLO. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from raftkv.client.url import Address
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 
 _FIELD: Final = re.compile(
     rb"\n([a-z]+_version|run_id|role|master_(?:replid2?|repl_offset|host|port)|slave\d+|used_memory|maxmemory(?:_policy)?"

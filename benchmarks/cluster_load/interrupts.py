@@ -1,7 +1,5 @@
 """Counts stop signals, so that a run can end at a point where it can still check and delete its keys."""
 
-from __future__ import annotations
-
 import math
 import signal
 import threading

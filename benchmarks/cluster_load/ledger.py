@@ -13,8 +13,6 @@ never. The version that it replaces is not seen, and so does not count as checke
 The ledger holds five numbers for each key, the writes in flight, and at most `MAX_UNSEEN` other versions.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter, OrderedDict
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The requests of each step of a run, and what their replies mean. `clients` sends them."""
 
-from __future__ import annotations
-
 import math
 import random
 from abc import ABC, abstractmethod
@@ -16,7 +14,7 @@ from typing import Final, Literal
 from raftkv.client.retry import is_lack_of_space
 from raftkv.client.url import Address
 from raftkv.errors import ReplyError
-from raftkv.slots import HOME_SLOT, SLOTS
+from raftkv.support.slots import HOME_SLOT, SLOTS
 from raftkv_bench.cluster_load.interrupts import Interrupts
 from raftkv_bench.cluster_load.ledger import ABSENT, FOREIGN, Ledger, Write
 from raftkv_bench.cluster_load.plan import MIN_VALUE_BYTES, Plan

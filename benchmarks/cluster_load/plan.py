@@ -1,7 +1,5 @@
 """The options of a load, and their limits."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from msgspec import Struct

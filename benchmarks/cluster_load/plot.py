@@ -1,7 +1,5 @@
 """The plot of a run: rate and latency over time, with its outages, errors and changes of leader."""
 
-from __future__ import annotations
-
 import math
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rates, latencies, errors and outages, by second. It reads no clock, and keeps nothing for a single request."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping

@@ -12,8 +12,6 @@ Usage:
     follower: python -m raftkv_bench.loads.baseline_server 0 DIRECTORY PEER_PORT
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

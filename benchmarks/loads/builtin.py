@@ -1,7 +1,5 @@
 """A closed-loop load generator in Python, for machines without redis-benchmark or etcd's `benchmark`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -4,8 +4,6 @@ The external tools take a request count rather than a duration. The count comes 
 with more requests until it is long enough to estimate the throughput.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -3,8 +3,6 @@
 Each is one connection that speaks its system's native protocol, without retries or failover.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from typing import Any

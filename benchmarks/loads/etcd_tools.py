@@ -3,8 +3,6 @@
 Without `benchmark`, `loads.builtin` measures the throughput of small values.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from functools import partial

@@ -3,8 +3,6 @@
 It is a process of its own, so that its peak memory is that of a client. Usage: URL MEBIBYTES
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -8,8 +8,6 @@ The generator is one thread that waits in `select`, which has microsecond timeou
 the histogram at the end.
 """
 
-from __future__ import annotations
-
 import gc
 import select
 import socket

@@ -4,8 +4,6 @@ etcd's JSON gateway would add a translation to etcd's side of a measurement, and
 generator several times what a RESP request does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import defaultdict

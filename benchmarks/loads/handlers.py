@@ -1,7 +1,5 @@
 """An application's concurrent request handlers, which may share one connection as they do with ioredis or Lettuce."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

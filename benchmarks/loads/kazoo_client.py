@@ -3,8 +3,6 @@
 `python -m raftkv_bench.loads.kazoo_client` reads a `Task` from standard input and prints the result.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 import sys

@@ -5,8 +5,6 @@ the request parser to the WAL and the state store. One FIFO queue replaces the r
 WAL thread.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections import deque
@@ -23,16 +21,16 @@ from raftkv.codec.resp import RequestLimits, RequestParser, encode_replies
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.membership.join import MemberInfo
 from raftkv.node.assembly import NodeAssembly
 from raftkv.node.interfaces import NodeConfig, NodeRuntime, NodeStorage
+from raftkv.node.membership.join import MemberInfo
+from raftkv.node.repair.startup import snapshot_meta_of, stored_state
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.router.interfaces import SingleRequest
 from raftkv.raft import Raft, Role
 from raftkv.raft.config import Config
 from raftkv.raft.membership import View
 from raftkv.raft.types import Member, NodeId
-from raftkv.recovery.startup import snapshot_meta_of, stored_state
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.router.interfaces import SingleRequest
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, cluster_id, create_identity
 from raftkv.storage.state.directory import StateDirectory

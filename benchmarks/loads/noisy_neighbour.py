@@ -8,8 +8,6 @@ reconnects.
 `NeighbourResult`.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 import statistics

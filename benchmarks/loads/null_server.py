@@ -3,8 +3,6 @@
 `python -m raftkv_bench.loads.null_server PORT` serves until standard input closes.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 import sys

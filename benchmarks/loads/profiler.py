@@ -4,8 +4,6 @@ On each SIGPROF, the CPU time used since the previous sample is charged to the r
 threads. SIGUSR2 writes the totals to FILE and resets them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

@@ -1,7 +1,5 @@
 """Run redis-benchmark against any server that speaks RESP."""
 
-from __future__ import annotations
-
 import csv
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Producers that hang up after a timeout and send their job again, as redis-py does."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from dataclasses import dataclass

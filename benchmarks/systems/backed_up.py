@@ -1,7 +1,5 @@
 """raftkv with a continuous backup."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The baseline: the minimum cost of replication in Python. The gap to raftkv is features or overhead."""
 
-from __future__ import annotations
-
 import sys
 
 from raftkv_bench.resp import ask

@@ -1,7 +1,5 @@
 """raftkv with a delay between its nodes, so that latency counts sequential round trips."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

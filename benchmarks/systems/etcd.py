@@ -4,8 +4,6 @@ Throughput is measured with etcd's own tools if they are installed. Workloads th
 as failover, use the JSON gateway.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A raftkv cluster that starts as one group of three nodes, and is split on request."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -10,9 +8,9 @@ import msgspec
 
 from raftkv.codec.status import ShardStatus
 from raftkv.net.loopback import HOST, Ports
-from raftkv.polling import poll
 from raftkv.storage.disk import FOUND_ONCE_PATH, OsDisk
 from raftkv.storage.identity import identity_exists
+from raftkv.support.polling import poll
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.resp import call
 from raftkv_bench.systems.raftkv import Raftkv

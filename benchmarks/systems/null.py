@@ -1,7 +1,5 @@
 """The null server as a measured system. Its figures show the limits of the load generator and the machine."""
 
-from __future__ import annotations
-
 import sys
 
 from raftkv_bench.resp import ask

@@ -3,8 +3,6 @@
 Like a user, this module uses only the command line and the client port.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

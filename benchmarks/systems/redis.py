@@ -1,7 +1,5 @@
 """Redis: one server that fsyncs every write. It is not replicated, so it shows the cost of consensus."""
 
-from __future__ import annotations
-
 from raftkv_bench.resp import ask
 from raftkv_bench.systems.servers import HOST, Node, Servers, first_line
 

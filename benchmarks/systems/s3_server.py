@@ -1,7 +1,5 @@
 """An S3 server on loopback with one bucket, for the real s3fs. It keeps connections open, and checks no signature."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Task queues: the servers of each, the commands of its workers, and how to count its stored results."""
 
-from __future__ import annotations
-
 import sys
 from abc import abstractmethod
 from importlib.metadata import version

@@ -4,8 +4,6 @@ Its packages include no load generator, so the load comes from the Python client
 whether the client or the server was the bottleneck.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

@@ -8,8 +8,6 @@ every 50 entries and a history checkpoint about every second. Then it alternates
 same settings and data, at 1,000 requests per second.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The CPU time of many different operations, so that a slow one shows even if the headline figures are good."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, MutableMapping
 from functools import partial

@@ -4,8 +4,6 @@ Each figure is a ratio of CPU times within one run. The commands run on a state 
 process, so no constant cost of the network or the log dilutes the ratios.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 import time

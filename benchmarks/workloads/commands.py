@@ -3,8 +3,6 @@
 etcd has two equivalents: puts to one key, and transactions of puts in place of `MSET`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

@@ -8,8 +8,6 @@ The log compaction runs once per second. A separate writer fsyncs 4 KiB on the s
 stalls.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path, PurePath

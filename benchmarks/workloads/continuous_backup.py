@@ -1,7 +1,5 @@
 """What a continuous backup loses when all nodes die, what it costs, and how long its restore takes."""
 
-from __future__ import annotations
-
 import importlib.util
 import shutil
 import signal

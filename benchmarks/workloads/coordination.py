@@ -7,8 +7,6 @@ connections. Another client writes 50 times per second. raftkv commits each rene
 leader's memory, which is cheaper, but restarts all TTLs after an election.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import multiprocessing

@@ -1,7 +1,5 @@
 """Server CPU time per request and memory, which depend little on other load on the machine."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from raftkv_bench.loads.closed_loop import KEYS, Load

@@ -3,8 +3,6 @@
 Another version's interpreter runs this file by its path, so it uses only raftkv's public API.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Local reads of an embedded dict, in bursts that alternate with those of PySyncObj or of another version."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

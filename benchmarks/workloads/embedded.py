@@ -4,8 +4,6 @@ Three local processes each run one node, and the leader's process takes the meas
 majority before acknowledging it. PySyncObj keeps everything in memory and is measured in each of its `MODES`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

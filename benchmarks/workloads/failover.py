@@ -4,8 +4,6 @@ A few clients of the followers write sequentially and retry on failure. Two figu
 acknowledgements, starting from the last one before the failure, and the slowest write including its retries.
 """
 
-from __future__ import annotations
-
 import signal
 import statistics
 import threading

@@ -1,7 +1,5 @@
 """The file system: the speed and client memory of a large file, and the cost of a listing beside many other files."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import subprocess

@@ -1,7 +1,5 @@
 """Throughput, memory, disk use and restart time as the data grows."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What keeping the history costs, and how long a key takes to come back from it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

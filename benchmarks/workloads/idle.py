@@ -1,7 +1,5 @@
 """CPU and memory use of idle servers."""
 
-from __future__ import annotations
-
 import time
 
 from raftkv_bench.polling import NotMeasured

@@ -1,7 +1,5 @@
 """The CPU time of an idle `SyncObj` cluster with journals, on raftkv and on PySyncObj during the same seconds."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import ExitStack

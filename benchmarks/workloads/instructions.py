@@ -6,8 +6,6 @@ the interpreter.
 Both are counted on three nodes in one thread with a frozen clock, from the parser to the log and the store.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ machine's CPUs, so a busy neighbour slows everything down regardless of the serv
 by pointing the neighbour at a null server on the same machine.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 import time

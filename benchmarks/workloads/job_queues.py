@@ -4,8 +4,6 @@ Each runs at the leader and at a follower, and with a short and a long backlog. 
 because killed workers leave jobs behind, and deleting those would cost the next one CPU time.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

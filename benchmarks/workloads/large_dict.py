@@ -3,8 +3,6 @@
 Each trial runs in a new process, whose memory is its own.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import statistics

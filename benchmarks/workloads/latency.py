@@ -1,7 +1,5 @@
 """Open-loop latency: requests are sent at a fixed rate, whether or not earlier ones were answered."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from importlib.util import find_spec
 

@@ -1,7 +1,5 @@
 """Whether a `Machine` gets slower with the number of its past calls. Its state needs a typed snapshot."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A store with mixed types for the headline figures, and a workload that uses TTLs, hashes and sorted sets."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -4,8 +4,6 @@ The source takes 1,000 writes a second, to strings, a queue or a stream. Its pea
 memory and the bytes read come from its `INFO`, and include the replies to that writer.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import resource

@@ -1,7 +1,5 @@
 """Writes offered at a fixed rate beyond the cluster's capacity, by clients that do not back off."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final

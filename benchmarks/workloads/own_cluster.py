@@ -1,7 +1,5 @@
 """Throughput of a user's running cluster, with the load of `raftkv bench load`."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

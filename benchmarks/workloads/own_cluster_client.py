@@ -1,7 +1,5 @@
 """The same figures as `own_cluster`, through the Python client. It spreads reads, and needs only a few connections."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

@@ -5,8 +5,6 @@ The disk is the bottleneck, so the figures depend little on the CPU. To compare 
     python -m raftkv_bench.workloads.resends .venv/bin/python ../old/.venv/bin/python
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

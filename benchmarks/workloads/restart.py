@@ -1,7 +1,5 @@
 """Follower recovery: a restart after a crash, and catch-up from an empty data directory."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

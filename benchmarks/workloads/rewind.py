@@ -1,7 +1,5 @@
 """How long flushed keys take to come back, relative to loading them; the memory for that, and its effect on a client."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Closed-loop throughput of Lua scripts that make ten calls each, on hot keys."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 All groups share this machine, so a core stands for a group's machines: its nodes and its load generator are pinned to it.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import sys
@@ -17,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import raftkv
-from raftkv.slots import SLOTS, slot_of
+from raftkv.support.slots import SLOTS, slot_of
 from raftkv_bench.loads.closed_loop import KEYS, VALUE_BYTES
 from raftkv_bench.loads.generator import Plan, generate
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured

@@ -1,7 +1,5 @@
 """Applications that mix reads and writes on one connection: their round trips between the nodes, rate and CPU time."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import statistics

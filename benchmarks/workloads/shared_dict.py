@@ -1,7 +1,5 @@
 """`ReplicatedDict.modify` and `watch` on three nodes, and the reads and takeovers of a shared node."""
 
-from __future__ import annotations
-
 import logging
 import statistics
 import subprocess

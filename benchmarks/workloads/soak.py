@@ -1,7 +1,5 @@
 """Long-running load on one cluster, to detect slowdowns, memory growth and unexpected elections."""
 
-from __future__ import annotations
-
 import time
 
 from raftkv_bench.histogram import percentiles_ms

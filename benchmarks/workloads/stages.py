@@ -4,8 +4,6 @@ The leader samples itself after each millisecond of CPU time. Time in libraries 
 component. Busy cores are the median over 0.2 s intervals and include all processes.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import statistics

@@ -1,7 +1,5 @@
 """What a program pays before its first write: the CPU time of new processes, which other load distorts least."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import subprocess

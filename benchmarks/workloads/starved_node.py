@@ -1,7 +1,5 @@
 """What a CPU-bound thread in the leader's program costs three embedded nodes, each in a process of its own."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A node without a lasting disk: its start, and with `take_over`, its writes and deploys. Each request to S3 takes 20 ms."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import threading

@@ -6,8 +6,6 @@
   oldest and completes it. The node is idle before each measurement. The target allows 20% for noise.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import time

@@ -1,7 +1,5 @@
 """Closed-loop throughput of SET and GET."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftkv_bench.loads.closed_loop import KEYS, Load, Measured

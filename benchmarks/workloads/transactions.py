@@ -1,7 +1,5 @@
 """Transactions over replicated objects: their cost in units of one `modify`, and their rate beside diskcache's."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The trials of `raftkv bench against`. Each runs all the given versions at once, and alternates between them."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Runs the producer and the worker processes of a task queue, and follows their progress."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ A run without findings has passed. A run that completed too few operations to be
 This module only reads.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path

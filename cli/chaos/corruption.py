@@ -7,8 +7,6 @@ live, is spared too: a node reports the first bad record of a batch, and that mu
 The log is read with the node's own classes but without its lock, so the node must be stopped while a byte is changed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator

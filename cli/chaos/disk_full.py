@@ -3,8 +3,6 @@
 The disk is filled with a single extra file next to the node's files, and is unmounted when the context exits.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Faults that use up a running node's resources: its file descriptors, and the memory for its replies."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Callable

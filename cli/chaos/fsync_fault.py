@@ -5,8 +5,6 @@ changes. `failed` says whether any fsync has failed yet. strace exits with the p
 process running. `unsupported_reason` reports when strace is missing or ptrace is not permitted.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -7,8 +7,6 @@ names the configuration that it changes, so a delayed one cannot take effect aft
 The node is in `Members.changing` until it votes again. The nemesis chooses the node.
 """
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 

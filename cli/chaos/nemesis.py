@@ -16,8 +16,6 @@ Each kind of action is a method of `Nemesis` that injects the fault and returns 
 kinds to these methods.
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 import random

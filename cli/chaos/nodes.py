@@ -6,8 +6,6 @@ node whose fsync failed must exit with code 1 within the same time, because its 
 continue as if they were.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import signal

@@ -5,8 +5,6 @@ and data in its directory. The seed determines the faults but not their timing, 
 run. The clients and the check of their history are left to a subclass for each workload.
 """
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections import Counter

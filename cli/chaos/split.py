@@ -4,8 +4,6 @@ The kill follows the step's log event within a few milliseconds. The split may t
 the history of plain clients must be linearizable, and raftkv's own clients must count without a gap or an error.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator
@@ -21,9 +19,9 @@ import raftkv
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import RaftkvError, ReplyError
-from raftkv.polling import poll
 from raftkv.sim.checkers.linearizability import Call
-from raftkv.slots import SLOTS
+from raftkv.support.polling import poll
+from raftkv.support.slots import SLOTS
 from raftkv_cli.chaos.checker import check_history, errors_in_log, read_log
 from raftkv_cli.chaos.history import Keys, RecordingClients, write_history
 from raftkv_cli.chaos.nodes import Members

@@ -1,7 +1,5 @@
 """The reports of `raftkv chaos` as text."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftkv_cli.chaos.append import run as append_run

@@ -17,9 +17,6 @@
     leader        `leader transfer`
     member        `member`: list and change the members
     autopilot     `autopilot status`, `pause` and `resume`
-    backup        `backup create`, `verify` and `restore`
-    backup_log    what the last two do with a continuous backup
-    recovery/     `recover`, and `backup restore` on running nodes
     users         `users reset`: reset the default user offline
     wal           `wal inspect`
     keys          `get`, `set`, `del`, `incr` and `scan`

@@ -1,7 +1,5 @@
 """`raftkv help` and `raftkv version`."""
 
-from __future__ import annotations
-
 import click
 
 import raftkv

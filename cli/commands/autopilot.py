@@ -1,7 +1,5 @@
 """`raftkv autopilot`: show, pause and resume the leader's automatic actions."""
 
-from __future__ import annotations
-
 import time
 from datetime import timedelta
 
@@ -9,7 +7,7 @@ import click
 from msgspec import Struct
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding.choice import group_leader_status
+from raftkv.admin.shards.choice import group_leader_status
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, Done, Step
 from raftkv.errors import ReplyError, Unavailable

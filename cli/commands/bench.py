@@ -1,7 +1,5 @@
 """`raftkv bench`: `load`, and the commands of `raftkv_bench` with the usual login and TLS options added to `quick`."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

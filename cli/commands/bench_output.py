@@ -4,8 +4,6 @@ Once the load has begun, no failure to write ends it or changes its exit code, b
 failure gives one warning.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import sys
@@ -16,7 +14,7 @@ from typing import TextIO
 
 import click
 
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 
 
 class Output:

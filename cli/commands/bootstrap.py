@@ -5,8 +5,6 @@ beside the operator's settings, and the backups. It deletes the file before it r
 interruption leaves both a cluster and the file.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 
@@ -16,8 +14,8 @@ from raftkv.admin.effects import changing
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.server.settings import Address
 from raftkv_cli.commands.init_files import UNFOUNDED_FILE
-from raftkv_cli.commands.node import node_options
 from raftkv_cli.config.file import config_option
+from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.options import found_in
 from raftkv_cli.config.peer_options import PEER_SETTINGS, peer_ports
 from raftkv_cli.config.value_types import Seconds
@@ -101,9 +99,9 @@ def _delete(marker: Path | None) -> None:
 
 def _check_backups(backup_to: str | None, reporter: TerminalReporter) -> None:
     """The operator's machine may have no access to the store, so a failure is only a warning."""
-    from raftkv.backup.location import reported
-    from raftkv.continuous.catalog import short_id
-    from raftkv_cli.backups.location import open_location
+    from raftkv.backup.continuous.catalog import short_id
+    from raftkv.backup.stores.location import reported
+    from raftkv_cli.config.backup_location import open_location
 
     if backup_to is None:
         return

@@ -1,7 +1,5 @@
 """`raftkv cluster`: run a development cluster in the foreground on one machine, and list, restart or stop it."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress
@@ -15,16 +13,16 @@ from msgspec import Struct
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.servers import client_settings
-from raftkv.admin.sharding.groups import FoundGroup
-from raftkv.backup.redaction import redacted
+from raftkv.admin.shards.groups import FoundGroup
+from raftkv.backup.stores.redaction import redacted
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import InvalidSettings, ReplyError, Uncertain
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv.storage.state.binding import require_rocksdb
-from raftkv.text.terminal import printable
-from raftkv_cli.commands.node import node_options
+from raftkv.support.text.terminal import printable
 from raftkv_cli.config.default_server import DEFAULT_DIRECTORY
 from raftkv_cli.config.file import config_option
+from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.node_password import check_password_source, check_secret_variables, ignored_password
 from raftkv_cli.config.options import PREFIX, Setting, SettingsCommand, found_in, settings_of, warn_of_ignored
 from raftkv_cli.config.server_option import DEFAULT_SERVER

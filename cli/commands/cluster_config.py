@@ -13,10 +13,10 @@ from raftkv.codec.operator_requests import SettingsReport
 from raftkv.errors import InvalidSettings
 from raftkv.kv.cluster_settings import NUMBERS
 from raftkv.server.settings import Tuning, user_fields
-from raftkv.text.files import expand_path
-from raftkv_cli.backups.options import read_passphrase
-from raftkv_cli.commands.node import node_options, type_of
+from raftkv.support.text.files import expand_path
+from raftkv_cli.backup.options import read_passphrase
 from raftkv_cli.config.file import config_option
+from raftkv_cli.config.node_options import node_options, type_of
 from raftkv_cli.config.peer_options import PEER_SETTINGS, peer_ports
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_line, print_table
@@ -135,7 +135,7 @@ def set_command(name: str, value: str, timeout: float, abandon_old: bool, **acce
         asyncio.run(editor.set_location(location, abandons_old=abandon_old))
         print_line(f"backup_to is {location}, which has a verified backup")
     elif name == "backup_key_file":
-        from raftkv.backup.encryption import fingerprint
+        from raftkv.backup.full.encryption import fingerprint
 
         asyncio.run(editor.set_fingerprint(fingerprint(read_passphrase(expand_path(value), name) or b"")))
         print_line(f"backups need the passphrase in {value}")
@@ -152,7 +152,7 @@ def _check_abandon(name: str, abandon_old: bool) -> None:
 
 
 def _location(value: str) -> str:
-    from raftkv.backup.stored_location import stored_form
+    from raftkv.backup.stores.stored_location import stored_form
 
     if "://" not in value and not value.startswith("/"):
         raise InvalidSettings("backup_to must be a URL, or an absolute path on the nodes")

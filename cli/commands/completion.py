@@ -1,7 +1,5 @@
 """`raftkv completion`: print a shell completion script."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

@@ -1,7 +1,5 @@
 """`raftkv config`: validate a node's settings and show where each one comes from, without changing anything."""
 
-from __future__ import annotations
-
 import errno
 import sys
 import time
@@ -10,14 +8,15 @@ import click
 from msgspec import Struct
 
 from raftkv.admin.diagnosis.checks import expiry_findings
-from raftkv.backup.location import check_location, redacted
+from raftkv.backup.stores.location import check_location, redacted
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import NodeSettings
-from raftkv.text.files import expand_path, tilde_warning
-from raftkv.text.terminal import printable
+from raftkv.support.text.files import expand_path, tilde_warning
+from raftkv.support.text.terminal import printable
 from raftkv_cli.commands.cluster_config import get_command, set_command, unset_command
-from raftkv_cli.commands.node import apply_founding_default, node_options, settings_from
+from raftkv_cli.commands.node import apply_founding_default, settings_from
 from raftkv_cli.config.file import config_option
+from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.node_password import ignored_password
 from raftkv_cli.config.options import Setting, SettingsCommand, as_text, found_in, origin, unknown_variables
 from raftkv_cli.config.value_types import PathOrUrlType

@@ -5,8 +5,6 @@ the data comes back from the continuous backup.
 Every figure shown is measured in the run. The exit code is 0 only if all checks pass.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess
@@ -22,14 +20,14 @@ from rich.console import Console
 from rich.table import Table
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.rewind.fetch import spooled
-from raftkv.admin.rewind.outcomes import Outcomes
-from raftkv.admin.rewind.plan import carry_out, fetch_plan
+from raftkv.admin.history.fetch import spooled
+from raftkv.admin.history.outcomes import Outcomes
+from raftkv.admin.history.plan import carry_out, fetch_plan
+from raftkv.backup.history.protocol import ListWrites, Place, PlanUndo, Write
 from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import BackupError, RaftkvError, ReplyError
-from raftkv.history.protocol import ListWrites, Place, PlanUndo, Write
 from raftkv.storage.state.binding import require_rocksdb
 from raftkv.tasks import Tasks
 from raftkv_cli.config.options import PREFIX

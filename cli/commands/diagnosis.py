@@ -1,7 +1,5 @@
 """`raftkv health`, for scripts and probes, and `raftkv doctor`, for people. Neither changes anything."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from typing import Final
@@ -14,9 +12,9 @@ from raftkv.admin.diagnosis.backup_lag import backup_summary
 from raftkv.admin.diagnosis.checks import Finding
 from raftkv.admin.diagnosis.doctor import examine
 from raftkv.admin.diagnosis.health import health_of
-from raftkv.admin.sharding.groups import find_groups
+from raftkv.admin.shards.groups import find_groups
 from raftkv.errors import RaftkvError
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph

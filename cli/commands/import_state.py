@@ -1,7 +1,5 @@
 """`raftkv import`: migrate state from other systems."""
 
-from __future__ import annotations
-
 import os
 import sys
 from importlib import import_module

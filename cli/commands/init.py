@@ -5,8 +5,6 @@ node's machine. The CA's key stays outside those directories. Nodes that are add
 and the files that those name from the earlier nodes, and avoid their ports and data directories.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets
@@ -18,14 +16,14 @@ import click
 from click.core import ParameterSource
 
 from raftkv.admin.effects import note_change
-from raftkv.backup.encryption import check_passphrase
-from raftkv.backup.location import check_location
+from raftkv.backup.full.encryption import check_passphrase
+from raftkv.backup.stores.location import check_location
 from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Tuning, user_fields
-from raftkv.text.files import read_bytes
-from raftkv.text.passwords import read_passphrase
-from raftkv.text.terminal import CONTROLS
+from raftkv.support.text.files import read_bytes
+from raftkv.support.text.passwords import read_passphrase
+from raftkv.support.text.terminal import CONTROLS
 from raftkv_cli.commands.init_files import (
     SHARED_FILES,
     UNFOUNDED_FILE,

@@ -3,8 +3,6 @@
 Nothing here stops `init`, because the operator may put a file in place afterwards. A node does not start without it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -12,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import expand_path, plain_secret, read_bytes
+from raftkv.support.text.files import expand_path, plain_secret, read_bytes
 from raftkv_cli.commands.init_plan import PlannedNode, Written
 from raftkv_cli.commands.tls import quoted
 

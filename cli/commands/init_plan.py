@@ -1,7 +1,5 @@
 """Chooses the addresses and data directories for `raftkv init`, beside those of the nodes that it wrote earlier."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Sequence
@@ -14,7 +12,7 @@ from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
 from raftkv.server.settings import MAX_INITIAL_MEMBERS, Address, NodeSettings, check_name, user_fields
-from raftkv.text.toml import read_toml
+from raftkv.support.text.toml import read_toml
 
 PEER_OFFSET: Final = 100
 ADMIN_OFFSET: Final = 200

@@ -4,8 +4,6 @@ Keys and values are bytes, taken from the command line or, for ``-``, from stand
 is safe to retry, so a leader failure is not an error.
 """
 
-from __future__ import annotations
-
 import codecs
 import sys
 from collections.abc import Iterator
@@ -16,15 +14,15 @@ import click
 import raftkv
 from raftkv.admin.cluster import Admin
 from raftkv.admin.effects import note_change
-from raftkv.admin.sharding.keys import is_cross_slot
+from raftkv.admin.shards.keys import is_cross_slot
 from raftkv.admin.transfer.live import PAGE_KEYS, keys_with_prefix, read_keys
 from raftkv.admin.transfer.records import REGISTRY, SCALARS, Record
 from raftkv.client import Client
 from raftkv.client.command import write
 from raftkv.client.replies import as_integer
 from raftkv.errors import RaftkvError, ReplyError, Uncertain
-from raftkv.slots import routing_slot
-from raftkv.text.streams import as_utf8
+from raftkv.support.slots import routing_slot
+from raftkv.support.text.streams import as_utf8
 from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.data.display import text_lines
@@ -214,7 +212,7 @@ def _delete(client: Client[bytes], keys: list[bytes], admin: Admin) -> int:
     except ReplyError as error:
         if not is_cross_slot(error):
             raise
-    from raftkv.admin.sharding.groups import find_groups, require_serving  # so that a plain `get` starts sooner
+    from raftkv.admin.shards.groups import find_groups, require_serving  # so that a plain `get` starts sooner
 
     slots, pipeline = {*map(routing_slot, keys)}, client.pipeline()
     require_serving([group for group in find_groups(admin) if group.owns_any(slots)], "the keys were not deleted")

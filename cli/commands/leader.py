@@ -1,11 +1,9 @@
 """`raftkv leader`: transfer the leadership, and wait for the result."""
 
-from __future__ import annotations
-
 import click
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding.choice import group_status
+from raftkv.admin.shards.choice import group_status
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json
 from raftkv_cli.shards.option import one_group_option

@@ -1,7 +1,5 @@
 """`raftkv member`: list and change the members of a running cluster."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -13,7 +11,7 @@ from msgspec.structs import astuple
 from raftkv.admin.cluster import Admin
 from raftkv.admin.completion import Steps, await_replacement
 from raftkv.admin.member_plan import Plan, make_plan
-from raftkv.admin.sharding.choice import group_leader_status, group_status
+from raftkv.admin.shards.choice import group_leader_status, group_status
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import InvalidSettings, Uncertain
 from raftkv.server.settings import Address, check_name

@@ -1,7 +1,5 @@
 """`raftkv status`: show the cluster as one node sees it, once or repeatedly."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import suppress
@@ -15,7 +13,7 @@ from raftkv.admin.diagnosis.backup_lag import backup_summary
 from raftkv.admin.diagnosis.checks import history_summary, trouble_of
 from raftkv.admin.diagnosis.survey import files_lost, full_nodes
 from raftkv.admin.servers import is_client_port
-from raftkv.admin.sharding.groups import FoundGroup, find_groups
+from raftkv.admin.shards.groups import FoundGroup, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option, with_failover

@@ -1,7 +1,5 @@
 """`raftkv tasks`: lists, shows, retries, cancels and purges the tasks in a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -14,10 +12,10 @@ from raftkv.admin.cluster import Admin
 from raftkv.admin.effects import note_change
 from raftkv.client.source import Resolver
 from raftkv.errors import RaftkvError, Refused, ReplyError, UnknownTask
+from raftkv.support.text.terminal import printable
 from raftkv.tasks import Tasks
 from raftkv.tasks.backlog import read_backlog
 from raftkv.tasks.handle import State
-from raftkv.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
 from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
 from raftkv_cli.output import json_option, print_json, print_line, print_table, write_result

@@ -1,7 +1,5 @@
 """`raftkv tls`: create a private certificate authority, and issue certificates for nodes and clients."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`raftkv users reset`: regain access to a cluster whose administrators are locked out."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 
@@ -12,7 +10,7 @@ from raftkv.storage import users_file
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import LOCK_PATH
-from raftkv_cli.commands.recovery.offline import check_user
+from raftkv_cli.config.data_owner import check_user
 from raftkv_cli.config.value_types import UserPath
 
 

@@ -3,8 +3,6 @@
 The node may be running, in which case the last WAL batch may appear partly written.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 
@@ -16,7 +14,7 @@ from raftkv.codec.wal_record import RecordType, SegmentHeader
 from raftkv.errors import InvalidSettings, StorageError
 from raftkv.raft.types import EntryId, SnapshotMeta
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.recovery_rules import HeaderStatus
+from raftkv.storage.repair_rules import HeaderStatus
 from raftkv.storage.wal.manifest import Manifest, SegmentEntry, load_manifest
 from raftkv.storage.wal.replay import LOG_DIRECTORY, MANIFEST_PATH
 from raftkv.storage.wal.segment import SegmentScan, check_header, read_header, segment_path

@@ -1,7 +1,5 @@
 """`raftkv worker`: runs an application's tasks."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os
@@ -13,8 +11,8 @@ from contextlib import nullcontext
 import click
 
 from raftkv.embedded.ownership import fenced_nodes
-from raftkv.resources import usable_cpus
 from raftkv.server.settings import Address
+from raftkv.support.resources import usable_cpus
 from raftkv.tasks.child import LOG_FORMAT
 from raftkv.tasks.health import serving_probes
 from raftkv.tasks.worker import MAX_CONCURRENCY, Worker

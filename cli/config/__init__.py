@@ -11,5 +11,8 @@
     server_option  the --server and --timeout options, and the client that they configure
     peer_options   the options with which an operator reaches the peer ports
     default_server the other nodes of the development cluster, for commands without --server
+    node_options   a node's settings as options
+    backup_location  opens SRC or DEST, and waits for a store that fails
+    data_owner     refuses a data directory of another user
     single_node    the settings of a bare `raftkv node`
 """

@@ -5,8 +5,6 @@ belong to Redis or to another cluster. A password is never sent to find that out
 those that `raftkv cluster start` has recorded in the configured or the default directory, and that are running.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -21,7 +19,7 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
 from raftkv.net.loopback import HOST, Ports
 from raftkv.server.settings import MAX_INITIAL_MEMBERS
-from raftkv.text.files import expand_path
+from raftkv.support.text.files import expand_path
 from raftkv_cli.config.options import found_in
 
 DEFAULT_DIRECTORY: Final = Path("raftkv-data")

@@ -5,8 +5,6 @@ is a value of the wrong type or out of range, even if an option or variable over
 once, except that a TOML syntax error ends the parsing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -16,7 +14,7 @@ from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings_file import Kind, SettingsFile
-from raftkv.text.toml import read_toml
+from raftkv.support.text.toml import read_toml
 from raftkv_cli.config.options import (
     PREFIX,
     AddressType,

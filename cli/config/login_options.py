@@ -1,7 +1,5 @@
 """The options that say as whom a command logs in. They become part of its `server` argument."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from pathlib import Path
@@ -10,7 +8,7 @@ from urllib.parse import quote, unquote
 
 import click
 
-from raftkv.text.passwords import read_password
+from raftkv.support.text.passwords import read_password
 from raftkv_cli.config.options import Setting, rank, source_name
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.hints import remember_password_file

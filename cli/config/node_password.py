@@ -19,7 +19,7 @@ from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings, RaftkvError, Unreadable
 from raftkv.server.settings_file import named_user
-from raftkv.text.passwords import read_password
+from raftkv.support.text.passwords import read_password
 from raftkv_cli.config.options import PREFIX, found_in, source_name
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ def _saved_users(data_dir: Path | None) -> UserTable | None:
     # Imported here so that the other commands start without loading the server.
     import msgspec
 
-    from raftkv.router.users.directory import KnownUsers
+    from raftkv.node.router.users.directory import KnownUsers
     from raftkv.storage import users_file
     from raftkv.storage.disk import OsDisk
 

@@ -10,8 +10,6 @@ message names a setting by the source of its value. It never shows the value of 
 misplaced secret.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -25,7 +23,7 @@ from click.core import ParameterSource
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Contacts, check_name, flag, initial_members, parse_cluster
 from raftkv.server.settings_file import nearest, shortened
-from raftkv.text.toml import dotted_members
+from raftkv.support.text.toml import dotted_members
 
 PREFIX = "RAFTKV_"
 _PROBLEMS_KEY = "raftkv.settings"

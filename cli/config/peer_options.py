@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
-from raftkv.text.passwords import read_secret
+from raftkv.support.text.passwords import read_secret
 
 if TYPE_CHECKING:
     from raftkv.admin.peer_ports import PeerPorts

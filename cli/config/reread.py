@@ -1,7 +1,5 @@
 """Reads a running node's settings again, from the same arguments and environment and from today's files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

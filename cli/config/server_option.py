@@ -4,8 +4,6 @@ they open.
 A command receives them all as one argument, `admin`.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable, Iterator

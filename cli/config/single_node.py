@@ -4,8 +4,6 @@ They apply only if nothing identifies the node or refers to other nodes. A membe
 setting must fail, and not form a cluster of its own.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -3,8 +3,6 @@
 A plain number keeps the unit that its option documents.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from contextlib import suppress
@@ -13,8 +11,8 @@ from typing import Any
 
 import click
 
-from raftkv.text.files import expand_path
-from raftkv.text.units import parse_duration_ms, parse_size_bytes, parse_whole_ms
+from raftkv.support.text.files import expand_path
+from raftkv.support.text.units import parse_duration_ms, parse_size_bytes, parse_whole_ms
 
 
 class UserPath(click.Path):

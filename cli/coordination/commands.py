@@ -3,8 +3,6 @@
 These commands run for a long time, so their client discovers the other nodes and fails over to them.
 """
 
-from __future__ import annotations
-
 import base64
 import sys
 import time

@@ -4,8 +4,6 @@ The program gets its own process group, so that signals reach its children too. 
 in ours instead, which lets it read the terminal and receive Ctrl-C and Ctrl-Z directly.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

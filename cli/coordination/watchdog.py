@@ -8,8 +8,6 @@ program's process, ``until T`` with the lock's deadline on the monotonic clock, 
 of input both stop the program. The exit code is `STOPPED` if that happened.
 """
 
-from __future__ import annotations
-
 import glob
 import math
 import os

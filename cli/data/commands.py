@@ -1,7 +1,5 @@
 """`raftkv export` and `raftkv import FILE`."""
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile
@@ -13,7 +11,7 @@ import click
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.reporter import Reporter
-from raftkv.admin.sharding.groups import at_group, group_named, require_groups
+from raftkv.admin.shards.groups import at_group, group_named, require_groups
 from raftkv.admin.transfer.checked_file import CheckedFile
 from raftkv.admin.transfer.destination import Destination
 from raftkv.admin.transfer.export import take_snapshots
@@ -24,7 +22,7 @@ from raftkv.admin.transfer.records import BadFile
 from raftkv.admin.transfer.snapshot import Snapshot
 from raftkv.client.url import LONGEST_TIMEOUT_S
 from raftkv.errors import ReplyError
-from raftkv.slots import HOME_SLOT, SLOTS
+from raftkv.support.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import open_client, server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.export_steps import db_option, export_options, export_to

@@ -1,7 +1,5 @@
 """Shows the keys of a replicated dict that are not strings."""
 
-from __future__ import annotations
-
 from raftkv.errors import InvalidRequest
 
 

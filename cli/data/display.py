@@ -1,7 +1,5 @@
 """Shows records to people, as lines of tab-separated columns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from raftkv.admin.transfer.records import SCALARS, Element, Record

@@ -1,7 +1,5 @@
 """What `raftkv export` and `raftkv backup export` have in common: their output, and its options."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, nullcontext
 from functools import partial
@@ -13,7 +11,7 @@ from raftkv.admin.transfer.export import write_export
 from raftkv.admin.transfer.left_out import unfinished_tasks
 from raftkv.admin.transfer.report import counted_keys
 from raftkv.admin.transfer.snapshot import Snapshot
-from raftkv.backup.archive import no_progress
+from raftkv.backup.full.archive import no_progress
 from raftkv.client.url import DATABASES
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv_cli.data.input_file import STANDARD_STREAM

@@ -1,7 +1,5 @@
 """Opens the input of `raftkv import` as a seekable, uncompressed file. `formats` recognizes its content."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Checks and opens the destination of `raftkv export`."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -13,7 +11,7 @@ from typing import IO, Final
 import click
 
 from raftkv.admin.transfer.other_inputs import ADDRESS, URL
-from raftkv.text.replacing import replacing
+from raftkv.support.text.replacing import replacing
 from raftkv_cli.data.input_file import STANDARD_STREAM
 from raftkv_cli.output import print_line
 

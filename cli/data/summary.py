@@ -1,7 +1,5 @@
 """Prints the result of an import, from a server or from a file."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from raftkv.admin.transfer.report import Summary, counted_keys

@@ -1,7 +1,5 @@
 """The worker of `raftkv demo`, and its one task."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Forms the groups of `raftkv cluster start --groups`, as an operator would: by splitting the home group."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import pairwise
 from typing import Final
@@ -9,11 +7,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding.groups import FoundGroup, find_groups
-from raftkv.admin.sharding.split import await_standbys, run_split
-from raftkv.admin.sharding.steps import await_outcome, enable_sharding, state_of
+from raftkv.admin.shards.groups import FoundGroup, find_groups
+from raftkv.admin.shards.split import await_standbys, run_split
+from raftkv.admin.shards.steps import await_outcome, enable_sharding, state_of
 from raftkv.errors import Unavailable, Uncertain
-from raftkv.slots import HOME_SLOT, SLOTS
+from raftkv.support.slots import HOME_SLOT, SLOTS
 from raftkv_cli.devcluster.processes import NodeSpec
 from raftkv_cli.devcluster.registry import running_node
 

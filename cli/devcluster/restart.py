@@ -3,8 +3,6 @@
 A rolling restart stops a node only while all other nodes are up and caught up, and never while it is the leader.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection
 from pathlib import Path

@@ -3,8 +3,6 @@
 A node that dies stays down until `raftkv cluster restart` asks for it, so that a failure can be observed.
 """
 
-from __future__ import annotations
-
 import queue
 import re
 import shlex

@@ -5,8 +5,6 @@ write is acknowledged. Writing the same value twice is harmless, so a retry is s
 attempt.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftkv.admin.cluster import Admin
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
 from raftkv_cli.config.server_option import open_client, server_option, timeout_option
 from raftkv_cli.fs import transfers

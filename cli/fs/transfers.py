@@ -12,8 +12,8 @@ from typing import IO, TYPE_CHECKING, Final, NamedTuple
 import click
 
 from raftkv.fs.local_tree import local_tree
-from raftkv.text.replacing import replacing
-from raftkv.text.terminal import printable
+from raftkv.support.text.replacing import replacing
+from raftkv.support.text.terminal import printable
 
 if TYPE_CHECKING:
     from raftkv.fs import FileSystem

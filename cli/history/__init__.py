@@ -1,4 +1,4 @@
-"""The commands that use the nodes' history. `raftkv.admin.rewind` does the work.
+"""The commands that use the nodes' history. `raftkv.admin.history` does the work.
 
 ============  ======================================================
 commands      `raftkv history`, its `purge`, and `raftkv rewind`

@@ -1,7 +1,5 @@
 """`raftkv history`, `raftkv history purge` and `raftkv rewind`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import ExitStack, closing
@@ -13,10 +11,10 @@ import click
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.effects import note_change
-from raftkv.admin.rewind.fetch import Spool
-from raftkv.admin.rewind.groups import fetch_plans, list_writes
-from raftkv.admin.rewind.plan import carry_out
-from raftkv.admin.rewind.preparation import (
+from raftkv.admin.history.fetch import Spool
+from raftkv.admin.history.groups import fetch_plans, list_writes
+from raftkv.admin.history.plan import carry_out
+from raftkv.admin.history.preparation import (
     check_cluster,
     check_fsspec,
     could_go_back,
@@ -24,10 +22,9 @@ from raftkv.admin.rewind.preparation import (
     incomplete_error,
     resume_command,
 )
-from raftkv.admin.rewind.purge import purge_history
-from raftkv.admin.rewind.saved import SavedPlan, open_plan
-from raftkv.errors import RaftkvError
-from raftkv.history.protocol import (
+from raftkv.admin.history.purge import purge_history
+from raftkv.admin.history.saved import SavedPlan, open_plan
+from raftkv.backup.history.protocol import (
     ListWrites,
     Moment,
     Place,
@@ -35,7 +32,8 @@ from raftkv.history.protocol import (
     PlanUndo,
     Selection,
 )
-from raftkv.history.selection import Matcher, literal_pattern, select_keys
+from raftkv.backup.history.selection import Matcher, literal_pattern, select_keys
+from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.hints import shell_word

@@ -1,18 +1,16 @@
 """Prints the writes that `raftkv history` lists, one on each line."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterable
 
 import msgspec
 
-from raftkv.admin.rewind.outcomes import SHOWN
-from raftkv.admin.sharding.groups import FoundGroup
-from raftkv.history.moments import shown
-from raftkv.history.protocol import Gap, Item, Place, Write
-from raftkv.history.selection import FILE_MARKERS, file_name
+from raftkv.admin.history.outcomes import SHOWN
+from raftkv.admin.shards.groups import FoundGroup
+from raftkv.backup.history.moments import shown
+from raftkv.backup.history.protocol import Gap, Item, Place, Write
+from raftkv.backup.history.selection import FILE_MARKERS, file_name
 from raftkv_cli.data.dict_keys import typed_key
 from raftkv_cli.history.report import as_text
 from raftkv_cli.output import print_json, print_line

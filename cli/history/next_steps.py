@@ -1,15 +1,13 @@
 """The command lines that carry out, finish or undo a rewind. They name a position, never an age or a local time."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 
 from msgspec.structs import replace
 
 from raftkv.admin.reporter import Hint, Reporter
-from raftkv.history.protocol import Found, KeyChange, Place, PlanRewind, PlanUndo, Selection
-from raftkv.history.selection import literal_pattern
+from raftkv.backup.history.protocol import Found, KeyChange, Place, PlanRewind, PlanUndo, Selection
+from raftkv.backup.history.selection import literal_pattern
 from raftkv_cli.history.report import Report
 from raftkv_cli.output import print_line
 

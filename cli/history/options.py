@@ -1,15 +1,13 @@
-"""The options with which commands select a moment and keys. `raftkv.history.selection` says what they mean."""
-
-from __future__ import annotations
+"""The options with which commands select a moment and keys. `raftkv.backup.history.selection` says what they mean."""
 
 from collections.abc import Callable
 from typing import Any
 
 import click
 
+from raftkv.backup.history.moments import parse_moment
+from raftkv.backup.history.protocol import Moment, Place
 from raftkv.errors import InvalidArguments
-from raftkv.history.moments import parse_moment
-from raftkv.history.protocol import Moment, Place
 
 
 class MomentType(click.ParamType[Moment]):

@@ -1,7 +1,5 @@
 """What a rewind has done or would do, as a table for 80 columns or as JSON. Its memory does not grow with the keys."""
 
-from __future__ import annotations
-
 import tempfile
 import textwrap
 from collections import Counter
@@ -12,10 +10,10 @@ from typing import Any, Final
 import click
 from msgspec.structs import asdict
 
-from raftkv.admin.rewind.fetch import Spool
-from raftkv.admin.rewind.outcomes import FINAL_REASONS, NO_ELEMENTS, SHOWN, Outcomes
-from raftkv.history.moments import shown
-from raftkv.history.protocol import (
+from raftkv.admin.history.fetch import Spool
+from raftkv.admin.history.outcomes import FINAL_REASONS, NO_ELEMENTS, SHOWN, Outcomes
+from raftkv.backup.history.moments import shown
+from raftkv.backup.history.protocol import (
     MAX_LEFT_NAMES,
     REMOVED,
     REPLACE_ADVICE,

@@ -1,7 +1,5 @@
 """What the user of `--follow` sees, and the request to finish: SIGUSR1, or Enter at a terminal."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

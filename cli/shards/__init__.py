@@ -1,4 +1,4 @@
-"""`raftkv shard`, and the options and tables for sharded clusters. `raftkv.admin.sharding` does the work.
+"""`raftkv shard`, and the options and tables for sharded clusters. `raftkv.admin.shards` does the work.
 
 ::
 
@@ -6,5 +6,4 @@
     option    --group, for the commands that act on one group
     display   prints the groups
     previews  prints what enabling sharding or a split would do
-    backups   prints the backups of all groups
 """

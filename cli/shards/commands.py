@@ -1,7 +1,5 @@
 """`raftkv shard`: add a group, enable sharding, split a group, list the groups, and resume them after a restore."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,19 +11,19 @@ from msgspec.structs import asdict
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.reporter import Hint
-from raftkv.admin.sharding.add import Addition
-from raftkv.admin.sharding.groups import at_group, group_named, require_groups
-from raftkv.admin.sharding.impact import preview_enable
-from raftkv.admin.sharding.plan import HAZARDS, Plan, hazards_of
-from raftkv.admin.sharding.resume import Resumption
-from raftkv.admin.sharding.split import await_standbys, divide, parent_of, run_split
-from raftkv.admin.sharding.steps import enable_sharding, state_of, take_step
-from raftkv.admin.sharding.usage import measure
+from raftkv.admin.shards.add import Addition
+from raftkv.admin.shards.groups import at_group, group_named, require_groups
+from raftkv.admin.shards.impact import preview_enable
+from raftkv.admin.shards.plan import HAZARDS, Plan, hazards_of
+from raftkv.admin.shards.resume import Resumption
+from raftkv.admin.shards.split import await_standbys, divide, parent_of, run_split
+from raftkv.admin.shards.steps import enable_sharding, state_of, take_step
+from raftkv.admin.shards.usage import measure
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.kv.shards.state import ranges_of
+from raftkv.node.shards.resume import plan_resume
 from raftkv.server.settings import Address
-from raftkv.shards.resume import plan_resume
-from raftkv.slots import SLOTS
+from raftkv.support.slots import SLOTS
 from raftkv_cli.config.options import AddressType, NameType
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
@@ -275,8 +273,8 @@ def recreate(group: str, data_dir: Path, name: str, peer: Address, admin: Admin,
     nodes return with their data after that, they serve nothing.
     """
     # Imported here so that the other commands start without loading RocksDB.
-    from raftkv.admin.sharding.recreate import recreate_group
-    from raftkv.backup.restore import Target
+    from raftkv.admin.shards.recreate import recreate_group
+    from raftkv.backup.full.unpack import Target
 
     if peer.host in ("0.0.0.0", "::"):  # noqa: S104 - compared, not bound
         raise InvalidSettings(f"--peer is {peer}, which no other machine can dial; give the node's advertised address")

@@ -1,8 +1,6 @@
 """Prints the groups of a cluster."""
 
-from __future__ import annotations
-
-from raftkv.admin.sharding.groups import FoundGroup
+from raftkv.admin.shards.groups import FoundGroup
 from raftkv_cli.output import print_paragraph, print_table
 
 

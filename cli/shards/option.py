@@ -1,7 +1,5 @@
 """The --group option, for the commands that act on one group of a sharded cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, TypeVar
 

@@ -5,8 +5,6 @@ Otherwise it is refused if it is an option of the shell or one of several keys t
 A ``--`` inside COMMAND is itself data, as in redis-cli, unless the command has no place for it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

@@ -4,8 +4,6 @@ A batch holds only reads or only writes, each cheap enough that all fit the time
 applies the writes once and in order, also across a failover. Every other line is a batch of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ and quotes on a terminal, and raw otherwise. A script continues after an error r
 no reply, because later commands may depend on it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Sequence
 

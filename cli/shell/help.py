@@ -1,7 +1,5 @@
 """The shell's `help`. It describes the commands of this release, and needs no node."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

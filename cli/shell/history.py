@@ -4,8 +4,6 @@ Each line is appended as it is entered, so concurrent shells do not overwrite ea
 password are not saved.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

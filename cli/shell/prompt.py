@@ -3,8 +3,6 @@
 This module knows nothing about nodes: the caller supplies the names to complete and chooses the lines to save.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 

@@ -1,14 +1,12 @@
 """Quoting of bytes as in redis-cli, and the format with one key per line. Both round-trip any bytes."""
 
-from __future__ import annotations
-
 import codecs
 import os
 from typing import Final
 
 import click
 
-from raftkv.text.terminal import CONTROLS
+from raftkv.support.text.terminal import CONTROLS
 
 _SPACE: Final = b" \t\n\v\f\r"
 _ESCAPED: Final = {

@@ -1,14 +1,12 @@
 """Formats replies as redis-cli does: numbered, typed and quoted for a terminal, or raw for a program."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
 from raftkv.client.raw_replies import Double, Map, Push, Set, Status, Verbatim
 from raftkv.client.replies import Answer
 from raftkv.errors import ReplyError
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.shell.quoting import quoted_text
 
 _TEXTS: Final = frozenset({"INFO", "CLIENT INFO", "CLIENT LIST", "CLUSTER INFO", "CLUSTER NODES", "RAFTKV.STATUS"})

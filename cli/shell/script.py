@@ -4,8 +4,6 @@ A file holds command lines, RESP arrays, or both. A malformed array ends the par
 value that spells a command.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterator
@@ -14,7 +12,7 @@ from typing import IO, Final
 from msgspec import Struct
 
 from raftkv.errors import InvalidRequest
-from raftkv.text.streams import as_utf8
+from raftkv.support.text.streams import as_utf8
 from raftkv_cli.shell.quoting import BadQuotes, words_of
 
 MAX_ARGUMENT_BYTES: Final = 512 << 20

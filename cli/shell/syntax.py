@@ -3,8 +3,6 @@
 Upper-case words are literal. ``[a]`` is optional, ``<a | b>`` is a choice, and ``...`` repeats what stands before it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _EXPIRY: Final = "EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds"

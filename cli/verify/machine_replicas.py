@@ -5,8 +5,6 @@ real hosts: set order (PYTHONHASHSEED), clocks, time zone, random numbers and ob
 `MachineState` as production.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import random

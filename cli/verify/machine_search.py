@@ -4,8 +4,6 @@ After each step, all replicas must have the same result and the same state. A qu
 restart from a snapshot must leave the state unchanged.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress

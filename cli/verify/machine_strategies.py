@@ -3,8 +3,6 @@
 Most values come from small sets, so that commands touch the same data. A fully random name would never be used twice.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import UTC
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The `raftkv verify shards` command."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 

@@ -10,8 +10,6 @@ Start a cluster with ``raftkv cluster start``. Then, in this directory::
     curl localhost:8000/accounts/ada
 """
 
-from __future__ import annotations
-
 import os
 
 RAFTKV_URL = os.environ.get("RAFTKV_URL", "raftkv://127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")

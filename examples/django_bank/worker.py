@@ -1,7 +1,5 @@
 """What ``raftkv worker worker:tasks`` runs: the site's tasks, and their schedules."""
 
-from __future__ import annotations
-
 from django.utils.module_loading import import_string
 
 from raftkv.tasks.django import application, raftkv_task

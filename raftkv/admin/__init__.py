@@ -14,10 +14,10 @@
     diagnosis/     the health of a cluster, and its problems
     transfer/      exports keys to files, and imports them
     redis_import/  copies or follows a running Redis
-    backups/       lists, exports and rolls back backups; it needs no cluster
+    backup/        lists, exports and rolls back backups; it needs no cluster
     recovery/      begins a new epoch on running nodes, after the loss of a majority or of all disks
-    rewind/        lists recent writes, and puts keys back
-    sharding/      finds, splits and resumes the groups of a sharded cluster
+    history/       lists recent writes, and puts keys back
+    shards/        finds, splits and resumes the groups of a sharded cluster
 
 Nothing here prints, prompts, handles signals or exits. A failure is a `RaftkvError`.
 """

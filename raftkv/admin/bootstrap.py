@@ -4,8 +4,6 @@ It only releases the ordinary founding, in each node's memory. That still needs 
 list, so concurrent and interrupted runs are harmless.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

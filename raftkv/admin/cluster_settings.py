@@ -5,8 +5,6 @@ the location, the command records the move in each group, and then watches while
 (`server.backup.move`). If the backup to the new location keeps failing, it asks them to go back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -31,7 +29,7 @@ from raftkv.codec.operator_requests import (
 from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.net.addresses import Address
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 REQUEST_S: Final = 5.0
 STORE_REQUEST_S: Final = 90.0

@@ -1,7 +1,5 @@
 """Waits until a membership change or a leadership transfer is complete, by polling the status of the cluster."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -6,8 +6,6 @@ ones. A change counts from before it is sent, because the command can be interru
 The record follows the context, so it covers asyncio tasks, but not other threads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ The configurations are computed by the same functions that the leader uses (`raf
 I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """`PeerPorts`: an operator's access to the peer ports of a cluster, with its secret."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import nullcontext
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """How an operation reports to its user while it runs. Its result is a return value or an error."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext

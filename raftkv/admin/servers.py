@@ -1,7 +1,5 @@
 """The text that names the nodes of a cluster: ``host:port,…``, or a URL that may also have a login and options."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator, Sequence
@@ -11,7 +9,7 @@ from raftkv.client.url import DEFAULT_TIMEOUT_S, UNIX_SCHEME, Address, Settings,
 from raftkv.net.addresses import is_numeric
 from raftkv.net.resolver import GRACE_SECONDS, RESOLVER
 from raftkv.net.unix import SOCKET_NAME, client_socket_in
-from raftkv.text.files import expand_path
+from raftkv.support.text.files import expand_path
 
 SERVER_HINT = (
     "is a node running there? Set the address, or an embedded node's data directory, with --server or RAFTKV_SERVER"

@@ -1,7 +1,5 @@
 """The public import path of `Address`, a node's host and port."""
 
-from __future__ import annotations
-
 from raftkv.net.addresses import Address
 
 __all__ = ["Address"]

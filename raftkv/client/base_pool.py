@@ -4,8 +4,6 @@ It knows which connections are idle, borrowed or dedicated, and when a pool is c
 The subclasses wait for a free connection, and perform the effects of the core.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, MutableSet
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """`BaseTransaction`: the block of a transaction, for the blocking and the asyncio client. `transaction` has its protocol."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Sequence

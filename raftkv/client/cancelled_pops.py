@@ -7,8 +7,6 @@ A pop that is waiting for a value is withdrawn first: a second connection uses u
 has that number, and its reply has the value, or it can never happen.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
@@ -26,7 +24,7 @@ from raftkv.client.session import ONCE
 from raftkv.client.shards import routing
 from raftkv.client.transaction import Attempt, TransactionFlow
 from raftkv.errors import RaftkvError, Refused, ReplyError, Unavailable
-from raftkv.events import event_logger
+from raftkv.support.events import event_logger
 
 _events: Final = event_logger()
 _running: Final[set[asyncio.Task[None]]] = set()

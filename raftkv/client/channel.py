@@ -4,8 +4,6 @@ A channel never waits for the pool and takes nothing from it. It fails over as t
 and returns bytes. Closing it, or its client, interrupts the running call.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Sequence
 from typing import Any, cast

@@ -11,8 +11,6 @@ right signature in each case. To add a command group, write a class of such meth
 `Commands`.
 """
 
-from __future__ import annotations
-
 import enum
 import functools
 from collections.abc import Callable, Coroutine, Iterable, Sequence

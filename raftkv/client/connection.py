@@ -1,7 +1,5 @@
 """`BaseConnection`: the life cycle that the blocking and the asyncio connections share."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from raftkv.client.address import Address

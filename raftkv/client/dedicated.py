@@ -1,13 +1,10 @@
 """`Dedicated`: a single blocking connection for commands that change connection state. The CLI shell uses it."""
 
-from __future__ import annotations
-
 import os
 import random
 import time
 from collections.abc import Sequence
 
-from raftkv import hooks
 from raftkv.client.dedicated_protocol import DedicatedProtocol, ReplyFlow
 from raftkv.client.pool import Pool
 from raftkv.client.protocol import ClientProtocol
@@ -16,6 +13,7 @@ from raftkv.client.replies import Answer
 from raftkv.client.shards import routing
 from raftkv.client.url import Address, Settings
 from raftkv.errors import RaftkvError, ReplyError
+from raftkv.support import hooks
 
 
 class Dedicated:

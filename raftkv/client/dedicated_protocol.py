@@ -13,8 +13,6 @@ Invariants:
   of a shard channel. Other reads and writes leave it where it is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from typing import Final

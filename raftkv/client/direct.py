@@ -5,8 +5,6 @@ node as it happened, which status queries and history recording depend on. The s
 of the connection pool.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The interface through which libraries use an embedded node, without importing it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property
 from typing import Any

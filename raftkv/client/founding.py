@@ -7,8 +7,6 @@ An ephemeral cluster is founded again whenever all its nodes restart. A client f
 numbers, such as a lease or a watch, compares `KnownFounding.id`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 NO_DATA_YET: Final = "it does not have the cluster's data yet"

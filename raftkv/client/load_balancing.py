@@ -13,8 +13,6 @@ A node is named by host or by host:port. Policies are stateless. `Topology` trac
 those in.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

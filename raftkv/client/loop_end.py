@@ -3,8 +3,6 @@
 asyncio has no hook for that, but `asyncio.run` and the test runners finalize a loop's asynchronous generators.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 

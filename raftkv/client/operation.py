@@ -7,8 +7,6 @@ A blocking class awaits only things that block instead of suspending, so `run_bl
 completion without an event loop.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Coroutine
 from types import MethodType

@@ -5,8 +5,6 @@ options before its commands, unless the connection already has them, so no call 
 count only if the node confirmed the options. Otherwise the connection is dropped.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from dataclasses import dataclass, replace
 from typing import Final, Literal, Self, get_args

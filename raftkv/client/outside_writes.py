@@ -5,8 +5,6 @@ key is allowed, because it looks like a log record or a metric. Only the caller'
 function hands to another thread looks like another program's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """`Permits`: the semaphore of the asyncio pool."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`Portable`: a description of a client that can be pickled, and from which any process can open an equal client."""
 
-from __future__ import annotations
-
 import os
 import random
 import socket
@@ -14,7 +12,6 @@ from typing import Any, Self
 
 from msgspec import structs
 
-from raftkv import hooks
 from raftkv.client.aio import AsyncClient, AsyncPool
 from raftkv.client.client import Client
 from raftkv.client.options import View
@@ -22,6 +19,7 @@ from raftkv.client.pool import Pool
 from raftkv.client.protocol import ClientProtocol
 from raftkv.client.url import Settings, parse_url
 from raftkv.net.unix import connect_unix
+from raftkv.support import hooks
 
 
 @dataclass(frozen=True)

@@ -4,8 +4,6 @@ The first message is awaited as if it were the reply, so it has the failover of 
 for. If the connection fails then, the command just ends, and the caller starts another.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftkv.client.command import AnyCommand

@@ -7,8 +7,6 @@ The result does not depend on how the input is split into chunks, and no memory 
 the data arrives.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

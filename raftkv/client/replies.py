@@ -5,16 +5,14 @@ checks the shape of a reply and raises `ProtocolError` on a mismatch, so that a 
 cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC
 from typing import Final
 
 import hiredis
 
-from raftkv.dates import datetime
 from raftkv.errors import ProtocolError, ReplyError
+from raftkv.support.dates import datetime
 
 Answer = None | bool | int | float | bytes | ReplyError | list["Answer"] | dict["Answer", "Answer"]
 """A parsed reply."""

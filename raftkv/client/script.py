@@ -3,8 +3,6 @@
 A NOSCRIPT error from inside the script must not cause a second run. The node's own error is recognized by its text.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable
 from typing import Any

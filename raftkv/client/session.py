@@ -8,8 +8,6 @@ Invariants:
 - Each session ID is opened at most once, so a delayed request cannot revive an expired session.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

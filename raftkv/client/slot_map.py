@@ -12,7 +12,7 @@ import msgspec
 
 from raftkv.client.address import Address
 from raftkv.client.replies import encode_request
-from raftkv.slots import HOME, SLOTS
+from raftkv.support.slots import HOME, SLOTS
 
 if TYPE_CHECKING:
     from raftkv.codec.status import ShardStatus

@@ -7,8 +7,6 @@ source into a client. Invariants:
 - A resolver can be pickled. The copy reaches the same cluster, as the same user, with the same options of the client.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import weakref
@@ -17,7 +15,6 @@ from collections.abc import Hashable
 from dataclasses import replace
 from typing import Any, Final
 
-from raftkv import hooks
 from raftkv.client.aio import AsyncClient
 from raftkv.client.channel import is_closed, pool_of
 from raftkv.client.client import Client
@@ -27,6 +24,7 @@ from raftkv.client.portable import Portable
 from raftkv.client.protocol import CLOSED
 from raftkv.client.url import parse_url
 from raftkv.errors import InvalidSettings, Unavailable
+from raftkv.support import hooks
 
 type Source = EmbeddedNode | Client[bytes] | Client[str] | str
 """What a blocking object accepts."""

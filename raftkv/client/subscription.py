@@ -9,8 +9,6 @@ An idle connection is probed periodically to detect a hung node. The probe also 
 subscription survives the replacement of all the nodes that it started with.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@
 and so does a percent-encoded path in place of a host. Error messages never include text that may be a password.
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv6Address
 from pathlib import Path
@@ -18,7 +16,7 @@ from raftkv.client.address import Address as Address  # public under this path
 from raftkv.client.load_balancing import Policy, policy_of
 from raftkv.errors import InvalidArguments, InvalidSettings
 from raftkv.net.addresses import is_name
-from raftkv.text.units import parse_duration_ms
+from raftkv.support.text.units import parse_duration_ms
 from raftkv.tls.client import ClientTls, FilePath
 
 DEFAULT_PORT: Final = 7001

@@ -20,7 +20,7 @@ Peer protocol
     `recovery`       the values in the requests of `raftkv recover`
     `origin`         the evidence that two nodes' data comes from one founding of their cluster
     `attendance`     the record of when each member was last heard
-    `history`        the values that nodes exchange to detect an old copy of a data directory
+    `old_copy`       the values that nodes exchange to detect an old copy of a data directory
 
 Files
     `wal_record`     the segment headers, batches, records and seals of the write-ahead log

@@ -1,9 +1,7 @@
-"""The record of when each member was last heard. See `raftkv.membership.attendance`.
+"""The record of when each member was last heard. See `raftkv.node.membership.attendance`.
 
 It is sent in `AttendanceReport` messages and stored in the `history` file.
 """
-
-from __future__ import annotations
 
 import enum
 from typing import Annotated, Final

@@ -4,8 +4,6 @@
 compiled code: a pure-Python one would block the event loop for long enough to cause elections.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from fastcrc import crc32

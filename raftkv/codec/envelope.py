@@ -13,8 +13,6 @@
 The envelope is the same in every format version, so a newer file can be distinguished from a corrupt one.
 """
 
-from __future__ import annotations
-
 import struct
 
 from raftkv.codec.checksum import crc32c

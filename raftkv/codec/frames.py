@@ -23,8 +23,6 @@ A frame is a 16-byte big-endian header followed by its part of the payload::
 This module does no I/O and does not interpret payloads. The CRC detects accidental corruption, not tampering.
 """
 
-from __future__ import annotations
-
 import enum
 import struct
 from collections import deque

@@ -1,10 +1,8 @@
-"""The messages between the groups of a sharded cluster. `raftkv.shards` sends them.
+"""The messages between the groups of a sharded cluster. `raftkv.node.shards` sends them.
 
 They are msgpack arrays that start with a tag and the `family` that all groups of one cluster share. Groups upgrade
 independently, so add a new field at the end, with a default.
 """
-
-from __future__ import annotations
 
 from typing import Annotated
 
@@ -16,7 +14,7 @@ from raftkv.codec.peer_messages import MAX_PUBLISHED_BYTES, Digest, Name, Natura
 from raftkv.errors import ProtocolError
 from raftkv.kv.shards.state import Group, Split
 from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
-from raftkv.slots import SLOTS
+from raftkv.support.slots import SLOTS
 
 
 class GroupBackup(Struct, frozen=True, array_like=True):

@@ -4,8 +4,6 @@ A command completes an inquiry (`handshake`), sends one request, and gets one re
 so whatever they must not do is asked here. Fields are only appended, with a default.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -8,8 +8,6 @@ its members instead: they are random, so two foundings have none in common, wher
 have at least that member's.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """`Override`: a node's own setting that a value of `raftkv config set` overrides."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

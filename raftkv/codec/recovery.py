@@ -1,7 +1,5 @@
 """The values that `raftkv recover` and the nodes exchange; see docs/internals/recovery.md."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -17,8 +17,6 @@ in requiring CR LF after a length and after a bulk string, so a client that misc
 its data run as commands.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache

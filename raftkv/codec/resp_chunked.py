@@ -5,8 +5,6 @@ there are and however deeply they are nested. Values are released as they are en
 at once would also block the loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import Final

@@ -1,7 +1,5 @@
 """The JSON documents of RAFTKV.SHARD NODE and CLIENTS, from which the command line judges a split. Only for admins."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The field names are public API. The CLI must also read the status of older relea
 that describes a node which does not send it. This module imports nothing from raftkv, to keep the CLI's startup fast.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

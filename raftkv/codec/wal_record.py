@@ -21,8 +21,6 @@ Invariants:
 `raftkv.storage` describes how these structures make up a log.
 """
 
-from __future__ import annotations
-
 import enum
 import struct
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The coroutines of `ThreadBackend` block and never suspend. `AsyncBackend` has the same methods for an event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

@@ -11,8 +11,6 @@ Each party checks for a full group after it has arrived. A party whose key is de
 arrives again, and so does one whose cluster was restored.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 from time import monotonic

@@ -4,8 +4,6 @@ Only the cluster's own verdict becomes `LockLost`. A commit that is retried gets
 one whose outcome stays unknown raises `Uncertain`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from types import TracebackType

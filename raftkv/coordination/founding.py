@@ -4,8 +4,6 @@ That happens to an ephemeral cluster, and to an embedded node whose directory wa
 itself refuses the new cluster; see `raftkv.client.founding`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from raftkv.client.channel import founding_of

@@ -13,8 +13,6 @@ spare has nothing attached to it, so it is left to expire if its node has stoppe
 A keeper ends when it has no leases left.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import os

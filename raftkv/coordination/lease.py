@@ -1,7 +1,5 @@
 """`Lease`: a sign of life that is renewed in the background, and whose end removes what is attached to it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from datetime import timedelta

@@ -4,8 +4,6 @@ They compare the clock whenever they are asked, so no timer has to run: they are
 the first instruction after the process was paused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

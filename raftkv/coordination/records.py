@@ -4,8 +4,6 @@ Keys are UTF-8. Bytes that are not, which another program may have written, are 
 names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """`Registry`: ordered keys with revisions, transactions and watches, apart from the Redis keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, cast
 

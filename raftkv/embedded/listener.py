@@ -1,7 +1,5 @@
 """`Listener`: the handle of a callback that reports changes, and the thread that reports leader changes."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import threading
@@ -10,7 +8,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn, Self
 
 from raftkv.errors import InvalidArguments, InvalidRequest
-from raftkv.events import event_logger
+from raftkv.support.events import event_logger
 
 _events: Final = event_logger()
 _LEADER_POLL_SECONDS: Final = 0.05

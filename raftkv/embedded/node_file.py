@@ -3,8 +3,6 @@
 The settings of the log and of other commands do not apply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from pathlib import Path
 from typing import Any, Final
@@ -12,9 +10,9 @@ from typing import Any, Final
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Limits, NodeSettings, Tuning, UserField, user_fields
 from raftkv.server.settings_file import Kind, SettingsFile, key_of, kind_of, named_user
-from raftkv.text.passwords import read_passphrase, read_secret
-from raftkv.text.toml import dotted_members, read_toml
-from raftkv.text.units import parse_size_bytes, parse_whole_ms
+from raftkv.support.text.passwords import read_passphrase, read_secret
+from raftkv.support.text.toml import dotted_members, read_toml
+from raftkv.support.text.units import parse_size_bytes, parse_whole_ms
 
 NOT_FOR_EMBEDDED_NODES: Final = frozenset({"log_format", "log_level", "server", "user", "development"})
 

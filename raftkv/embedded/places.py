@@ -1,7 +1,5 @@
 """The runs of this process by node name and place: a data directory, or an ephemeral node's peer address."""
 
-from __future__ import annotations
-
 import threading
 import weakref
 from dataclasses import dataclass
@@ -9,10 +7,10 @@ from pathlib import Path
 
 from raftkv.embedded.run import Run, runs
 from raftkv.errors import Unavailable
-from raftkv.forks import per_process
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.storage.disk import LOCK_PATH
 from raftkv.storage.meeting_point import has_socket
+from raftkv.support.forks import per_process
 
 _Place = tuple[str, Path | Address]
 

@@ -11,8 +11,6 @@ change feed, and then only its changed fields are discarded.
 The callers send the reads. No caller waits for another: while one updates the cache, the others' answers are not kept.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

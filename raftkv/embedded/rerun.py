@@ -4,8 +4,6 @@ The program will never close the earlier `Node`, although an output history or a
 It also finds the module whose import starts a node, which a process pool's worker may import again.
 """
 
-from __future__ import annotations
-
 import inspect
 import threading
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ An embedded node reads no variable, because its program may also be the client o
 knows which cluster a variable is for.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -8,8 +8,6 @@ A program may restore the default action, so the thread checks it at each tick. 
 the signal again at once. But its own handler is freed in between, so the finalizer of that one checks too.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import signal
@@ -22,9 +20,9 @@ from signal import SIG_DFL, SIGTERM
 from typing import Final
 
 from raftkv.embedded.at_exit import run_first
-from raftkv.forks import per_process
-from raftkv.native import signal_action
-from raftkv.threads import delaying_exit
+from raftkv.support.forks import per_process
+from raftkv.support.native import signal_action
+from raftkv.support.threads import delaying_exit
 
 _TICK_SECONDS: Final = 0.1
 _lock = per_process(threading.RLock)

@@ -1,7 +1,5 @@
 """How long a program waits for its node to start."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,19 +5,17 @@ lock still interfere, it closes the *gate*, which sends all writers to that queu
 the gate: watched revisions decide every commit, so a holder that hangs or dies harms no file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Final
 
-from raftkv import polling
 from raftkv.coordination import Lock
 from raftkv.errors import Busy, RaftkvError, ReplyError, Uncertain, WatchFailed
 from raftkv.fs.draft import Blocked, Draft
 from raftkv.fs.journal import wait_for_journal
 from raftkv.fs.layout import GATE, LOCK
 from raftkv.fs.store import Store
+from raftkv.support import polling
 
 _LOCK_TTL_S: Final = 3.0
 _QUEUE_S: Final = 60.0

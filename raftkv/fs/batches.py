@@ -4,8 +4,6 @@ Invariant: the resulting tree and the error are those of one commit for each cha
 repeated change by change, and readers need not see its changes together.
 """
 
-from __future__ import annotations
-
 from typing import Self
 
 from raftkv.errors import ReplyError

@@ -4,8 +4,6 @@ A checkpoint is a copy of directory entries at ``checkpoints/PATH/NAME/tree``, w
 path leads there, so it is immutable. It belongs to its path, and stays when that is renamed or removed.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote

@@ -9,8 +9,6 @@ An append replaces nothing, so it survives a copy, as on a local disk. It also s
 the entry does not show whether they have removed a log or rotated it.
 """
 
-from __future__ import annotations
-
 import itertools
 import weakref
 from collections.abc import Mapping, Set

@@ -7,8 +7,6 @@ Invariants:
 - An upload with a failed write is never committed. That write might still arrive, and give a live file a TTL.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -5,8 +5,6 @@ entries, and the matches of a pattern keep their paths below the directory that 
 overwrites no other content than ``cp`` would, and none that the same copy reads or has written.
 """
 
-from __future__ import annotations
-
 import errno
 import glob
 from collections.abc import Iterable

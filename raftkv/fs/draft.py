@@ -4,8 +4,6 @@ A *narrow* draft has read a few entries, and conflicts only with changes to thos
 directory never meet. A *wide* draft has listed a directory or read many entries, and conflicts with every commit.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Open files. A `Reader` keeps the version that it opened, and a `Writer` commits all of its content or none."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import os

@@ -1,7 +1,5 @@
 """`FileSystem`: the methods of fsspec, and checkpoints."""
 
-from __future__ import annotations
-
 import errno
 import glob
 import os
@@ -14,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
 
-from raftkv.dates import datetime
+from raftkv.support.dates import datetime
 
 try:
     from fsspec import AbstractFileSystem
@@ -26,7 +24,6 @@ try:
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("the file system needs fsspec: pip install fsspec", name="fsspec") from error
 
-from raftkv import hooks
 from raftkv.client.source import portable_of
 from raftkv.errors import RaftkvError
 from raftkv.fs import attempts, checkpoints, claims, operations, prefetch, sources, unclosed
@@ -40,6 +37,7 @@ from raftkv.fs.operands import check_operand, check_target
 from raftkv.fs.paths import PROTOCOL, check_length, path_error, split_url
 from raftkv.fs.store import Store
 from raftkv.fs.transaction import BoundTransactions, Change, Transaction, Transactions, commit_changes
+from raftkv.support import hooks
 
 _FSSPEC_OPTIONS: Final = frozenset({"asynchronous", "loop", "use_listings_cache", "listings_expiry_time", "max_paths"})
 """Options that libraries pass to every file system. This one is synchronous and caches no listings."""

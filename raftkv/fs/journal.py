@@ -7,8 +7,6 @@ The first steps take the TTL off the new blobs and then check them, and change n
 the journal is replaced by the steps that undo the earlier ones.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time
@@ -19,12 +17,12 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from raftkv import polling
 from raftkv.errors import Busy, RaftkvError, ReplyError, Uncertain, WatchFailed
 from raftkv.fs.layout import EPOCH, JOURNAL, PREFIX, UNDO, VERSION, Extent, blob_key, marker_key
 from raftkv.fs.leases import expire
 from raftkv.fs.paths import ROOT
 from raftkv.fs.store import Store, Words
+from raftkv.support import polling
 
 STEP_BYTES = 256 << 10
 """The approximate size of one write."""

@@ -1,7 +1,5 @@
 """The keys of the file system, and the format of directory entries. All keys start with ``raftfs:``."""
 
-from __future__ import annotations
-
 import errno
 import time
 from typing import Final

@@ -4,8 +4,6 @@ A blob has `TTL_MS` left when it is uploaded to, and when it loses its last refe
 to open a file: it only has to look at its blobs more often than that. Renewal never gives a TTL to a blob without one.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import weakref
@@ -13,11 +11,11 @@ from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 
-from raftkv import polling
 from raftkv.errors import RaftkvError
-from raftkv.forks import per_process
 from raftkv.fs.layout import blob_key
 from raftkv.fs.store import Store, Words
+from raftkv.support import polling
+from raftkv.support.forks import per_process
 
 TTL_MS = 30_000
 """All clients must agree on this."""

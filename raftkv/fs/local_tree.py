@@ -1,7 +1,5 @@
 """Lists a local directory for an upload. Nothing is skipped: what cannot be uploaded raises an error."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks that a path means no more than was written. Normalising a path drops parts that can change its meaning."""
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

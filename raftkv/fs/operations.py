@@ -4,8 +4,6 @@ Each keeps the tree well-formed: the parent of an entry is a directory. Each rai
 anything, so a transaction can go on after one.
 """
 
-from __future__ import annotations
-
 import errno
 import time
 from contextlib import nullcontext

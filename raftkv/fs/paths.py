@@ -5,8 +5,6 @@ location of a live file is its path, that of the root is the empty string, and t
 slash.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from typing import Final

@@ -3,8 +3,6 @@
 It only saves round trips. Whatever it cannot read it leaves out, and the caller then meets the error at its own file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,14 +1,12 @@
 """Waits for the content of deleted files to expire, for `raftkv history purge`. Deleting it would break open readers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.client import Client
 from raftkv.fs import leases
 from raftkv.fs.layout import REFERENCES, VERSION, blob_key
 from raftkv.fs.store import Store
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 
 _POLL_S: Final = 0.5
 _MARGIN_S: Final = 1.0

@@ -1,7 +1,5 @@
 """Turns the arguments of a `FileSystem` into a client or node."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from typing import Any

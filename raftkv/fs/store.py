@@ -1,7 +1,5 @@
 """`Store`: the client of a file system, and the requests that the other modules send through it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, cast
 

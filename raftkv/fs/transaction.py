@@ -9,8 +9,6 @@ Any other thread may or may not be working for the transaction, so it cannot wri
 `Transaction.fs` needs none of these rules: whatever goes through it belongs to the transaction.
 """
 
-from __future__ import annotations
-
 import errno
 import inspect
 import os

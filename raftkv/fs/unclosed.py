@@ -5,8 +5,6 @@ cannot raise, so a file that is not written is reported by a warning and in the 
 operation on that file system raises too.
 """
 
-from __future__ import annotations
-
 import _thread
 import atexit
 import gc
@@ -18,8 +16,8 @@ import warnings
 import weakref
 from typing import Any, Protocol
 
-from raftkv.events import event_logger
 from raftkv.fs.claims import Displaced
+from raftkv.support.events import event_logger
 
 _events = event_logger()
 

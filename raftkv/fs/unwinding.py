@@ -4,8 +4,6 @@ An explicit ``close`` commits a file, whatever is being handled. `fsspec.open`, 
 from their own ``__exit__``, where the program has not asked for a commit, and half a file must not replace a whole one.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from typing import Final

@@ -5,8 +5,6 @@ of this node's tracking clients, an `AccessLog` divides the rows between those c
 name stands for that key in every database. Nothing here affects a row or a reply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Final

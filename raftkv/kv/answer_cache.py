@@ -20,8 +20,6 @@ What each event removes:
   node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from itertools import chain
 from typing import Any, Final

@@ -4,8 +4,6 @@ An integer has one valid spelling, as in Redis's string2ll: no leading zeros, pl
 arguments raise `CommandError`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NoReturn
 

@@ -5,8 +5,6 @@ occupy one for an hour. A collection may be larger than the node's memory, and a
 would repeat it at the next. Neither is a machine rule, because reads change nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NoReturn, Protocol
 

@@ -4,8 +4,6 @@ A session batch holds consecutive commands of one session, already encoded, so t
 other nodes into an entry without decoding them. The order of the fields is a stored format.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -8,8 +8,6 @@ Invariant: while there is a backlog, each entry may clean up more than the one b
 down instead of outrunning the cleanup. All numbers here are machine rules, since version 4.
 """
 
-from __future__ import annotations
-
 import struct
 from itertools import islice
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ An entry replaces all of them at once (`Batch.settings`). No command does, so no
 depends on them; the nodes read them from the state (`node.stored_settings`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -9,8 +9,6 @@ and `since_version`.
 The concrete commands are in `kv.commands`, and `kv.commands.declaration` builds their `Spec`s.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable
 from typing import ClassVar, Final

@@ -6,11 +6,8 @@ does not know stops the node instead:
 another replica may know it, and skipping it here would make the two diverge.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from functools import cache
-from typing import Any, Final, Union, cast, get_type_hints
+from typing import Any, Final, Union, cast
 
 import msgspec
 from msgspec import Struct
@@ -47,20 +44,7 @@ class _Decoders(dict[int, Decoder]):
 
 def decoders_by_version(classes: tuple[type[Command], ...]) -> dict[int, Decoder]:
     """Return, for each machine version, a decoder for lists of the `classes` that it knows."""
-    # msgspec evaluates every annotation of every base again for each class, which would slow the start of a node.
-    for base in {base for each in classes for base in each.__mro__ if issubclass(base, Command)}:
-        base.__annotations__ = {
-            name: _evaluated(base.__module__, annotation) if isinstance(annotation, str) else annotation
-            for name, annotation in base.__annotations__.items()
-            if name in base.__struct_fields__
-        }
     return _Decoders(classes)
-
-
-@cache
-def _evaluated(module: str, annotation: str) -> object:
-    holder = type("Holder", (), {"__module__": module, "__annotations__": {"field": annotation}})
-    return get_type_hints(holder, include_extras=True)["field"]
 
 
 def _decoder(classes: list[type[Command]]) -> Decoder:

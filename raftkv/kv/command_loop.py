@@ -9,8 +9,6 @@ Invariants:
 It changes only the entry's buffers. `kv.state_machine` sets those up, and writes them to the store.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Generator
 from typing import Final, Literal, Protocol, cast

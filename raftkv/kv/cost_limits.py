@@ -48,8 +48,6 @@ only the elements that a command asks for, and copies.
   KiB.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from contextlib import contextmanager

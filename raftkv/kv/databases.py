@@ -14,8 +14,6 @@ The first byte of a collection's ID is its space. So the values and the elements
 FLUSHDB need not visit every key. That of a large database leaves its rows in the shared indexes to `kv.index_sweep`.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

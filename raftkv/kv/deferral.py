@@ -21,8 +21,6 @@ that turns out to be long (`kv.commands.short_read`).
 Version 1 entries defer nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

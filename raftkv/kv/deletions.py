@@ -9,8 +9,6 @@ Invariant: a key that is not listed has no deletion after `horizon`. A row of an
 is then its horizon too. So the rows are bounded, and need no cleanup.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from xxhash import xxh3_64_digest

@@ -8,8 +8,6 @@ index.
 This module only computes and compares. `replica.consistency_check` acts on a mismatch.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence

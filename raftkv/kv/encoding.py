@@ -26,8 +26,6 @@ renamed, emptied or deleted without visiting its elements. The rest of an elemen
 rows: its elements are packed into its value.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple, NoReturn
 

@@ -1,7 +1,5 @@
 """Executes one command under a savepoint, so that a failed command changes nothing and does not affect later ones."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.errors import RaftkvError

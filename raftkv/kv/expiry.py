@@ -9,8 +9,6 @@ Each batch runs this before its commands. On an idle cluster the leader proposes
 expire (`KvMachine.next_expiry_ms`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

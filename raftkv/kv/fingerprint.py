@@ -3,8 +3,6 @@
 It depends neither on the protocol version nor on the order in which a hash or a set is stored.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from itertools import chain
 from typing import Any, Final

@@ -7,8 +7,6 @@ The id is a hash of that entry's position and of the configuration, which holds 
 does not depend on the state's digest, so a replica that has diverged still computes the same id and can be rebuilt.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The fast path for pipelined GETs: one loop over their rows, which the store's cache usually has."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

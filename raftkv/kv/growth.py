@@ -7,8 +7,6 @@ users. A write counts as growth unless its class sets `grows` to False.
 This is no machine rule: it only decides what enters the log.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -10,8 +10,6 @@ until it ends. From version 5 on, a pass after FLUSHDB skips the rows of other d
 Invariant: a row that matches its value is never deleted. All numbers here are machine rules, since version 4.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -9,8 +9,6 @@ Invariants:
 * Beyond `_FREE_BYTES`, an entry holds only short replies, and those that its `KeepsReply` asks for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

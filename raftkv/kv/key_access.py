@@ -4,8 +4,6 @@ Most commands have their keys at fixed positions. Any other declares a `KeyFinde
 coordination objects: registry keys, lock names and queue names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 

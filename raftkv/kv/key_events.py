@@ -3,8 +3,6 @@
 The names, order and conditions of events are those of Redis 7.0. `kv.notifications` turns them into messages.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

@@ -36,8 +36,6 @@ would be neither charged nor refused:
   `budget.is_exhausted`, which saves a call: most commands have spent no steps, and those cannot be exhausted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import chain

@@ -3,8 +3,6 @@
 A value that has expired by the log clock is invisible, whether or not its row has been deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final

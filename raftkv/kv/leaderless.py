@@ -5,8 +5,6 @@ be hours old, so those reads hide what has expired by the node's own estimate of
 is not a machine rule.
 """
 
-from __future__ import annotations
-
 from raftkv.kv.batch import WallOffsets
 from raftkv.kv.command import Read
 from raftkv.kv.keyspace import Keyspace

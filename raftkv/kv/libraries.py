@@ -10,8 +10,6 @@
 The limits are machine rules. They keep the reply of FUNCTION DUMP small enough for FUNCTION RESTORE.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from typing import Final

@@ -3,8 +3,6 @@
 Replicas never parse these, so what they accept is no machine rule.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """`LocalState`: what a node keeps beside the replicated state, and passes on when a snapshot replaces its machine."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from raftkv.kv.access_log import Access, Authors

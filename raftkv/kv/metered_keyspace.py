@@ -5,8 +5,6 @@ value many times. This charge moves such a read off the event loop, and ends it 
 not a machine rule, because reads change nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

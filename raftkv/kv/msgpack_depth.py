@@ -7,8 +7,6 @@ The check reads each byte at most once and keeps one counter per level, up to th
 not an error here: a decoder would stop at the same byte.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _BYTES, _ITEMS, _PAIRS = 0, 1, 2

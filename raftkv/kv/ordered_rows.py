@@ -1,7 +1,5 @@
 """Range scans that see a batch's own writes, for the rows that are kept in key order (`encoding.ORDERED`)."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 

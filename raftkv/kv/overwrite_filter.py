@@ -15,8 +15,6 @@ the scan has not reached are read as usual. The filter is also rebuilt after abo
 the deleted ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
 

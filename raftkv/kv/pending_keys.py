@@ -7,8 +7,6 @@ and a small sorted list of recent keys. The small list is merged into a new larg
 Both may contain a bounded share of keys whose rows have since been deleted.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from heapq import merge

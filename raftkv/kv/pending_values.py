@@ -4,8 +4,6 @@ SET does not maintain this index. A scan catches up with the rows that were adde
 last ones, because a batch keeps its rows in insertion order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

@@ -10,8 +10,6 @@ only one space of keys, and only RENAME moves a set without rebuilding its index
 All numbers here are machine rules.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.encoding import RANKS_ROW, SORTED_SET, VALUES, VALUES_END, Value, decode_value, key_of_value

@@ -7,8 +7,6 @@ Invariant: a scan yields exactly what the store would, because stored rows do no
 this affects no result and no charge. No iterator of the store is kept between scans.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final

@@ -22,8 +22,6 @@ distinguish become an array that starts with a tag: 1 `Simple`, 2 `Failure`, 3 l
 `Verbatim`, `Muted` and `Pushes` are produced only by the node that holds the connection, and are never encoded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from itertools import chain
 from typing import Any, NoReturn

@@ -16,8 +16,6 @@ This runs once, before the cluster has a second node. Other nodes receive the re
 machine rule.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

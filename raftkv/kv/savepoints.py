@@ -7,8 +7,6 @@ This is a base class instead of a separate object, because every write and every
 call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import islice

@@ -11,8 +11,6 @@ A script that SCRIPT LOAD stored stays until SCRIPT FLUSH. Of the others only th
 Redis 7.4, because some programs generate a script for every request.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import Final

@@ -21,8 +21,6 @@ When batches are rare, sessions outlive `Limits.age_ms`, which is harmless becau
 This module only counts commands; it never decodes them.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from collections.abc import Iterator

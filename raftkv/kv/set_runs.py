@@ -8,8 +8,6 @@ Invariant: the rows, their order and the entry's load are the same on both paths
 because a node with keyspace notifications needs the general path.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet

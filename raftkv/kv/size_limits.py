@@ -4,8 +4,6 @@
 whole transaction may cost are in `kv.cost_limits`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -15,8 +15,6 @@ Invariants:
 and where to send the replies.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence

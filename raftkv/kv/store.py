@@ -8,8 +8,6 @@ One conformance suite checks these guarantees for both, with and without the wri
 * `scan`, `view` and `checkpoint` are point-in-time snapshots: later writes do not appear in them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import PurePath
 from typing import Final, Literal, Protocol
@@ -58,7 +56,7 @@ def stored_head(rows: Rows, name: bytes) -> bytes | None:
 
 
 def lasting_scan(rows: Rows, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Like `Rows.scan`, for a local read (see `raftkv.threads`) that goes on while `rows` are written."""
+    """Like `Rows.scan`, for a local read (see `raftkv.support.threads`) that goes on while `rows` are written."""
     scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]] = getattr(rows, "lasting_scan", rows.scan)
     return scan(start, end)
 

@@ -5,8 +5,6 @@ treat that as gone, because the script has an earlier timestamp and can still re
 every other read does not. They are distinguished by the rows that they access.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -10,8 +10,6 @@ the difference between the two monotonic clocks is estimated, from the least del
 No clock is read here: all readings are arguments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import Annotated, Final
 

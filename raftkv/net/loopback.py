@@ -5,8 +5,6 @@ has reserved, by binding the UDP port with the block's first number. That leaves
 shared file, and ends with the process.
 """
 
-from __future__ import annotations
-
 import atexit
 import random
 import socket
@@ -18,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.errors import CannotListen
-from raftkv.forks import per_process
+from raftkv.support.forks import per_process
 
 HOST: Final = "127.0.0.1"
 BLOCKS: Final = range(12_000, 32_000, 25)

@@ -1,7 +1,5 @@
 """Unix sockets whose paths may be longer than a socket address, and where an embedded node has its own."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

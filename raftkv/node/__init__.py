@@ -3,6 +3,16 @@
 The server, the simulator and the lockstep benchmark all run this package. Each supplies a `NodeRuntime` with clocks,
 timers and I/O. Nothing here opens a socket, starts a thread or reads a system clock.
 
+Its parts:
+
+- `router/`: which request waits for what, and what its client is told. It is pure.
+- `replica/`: executes a Ready; also compaction, snapshot transfer and consistency checks.
+- `repair/`: checks and repairs the log and the state at the node's start.
+- `membership/`: joining a cluster, and the autopilot.
+- `shards/`: splitting a group, and the links between groups.
+
+The modules that connect them:
+
 - `interfaces`: what a runtime must supply, and the node's configuration.
 - `assembly`: `NodeAssembly`, which creates the components and connects them.
 - `driver`: the loop iteration and the tick timer. Its docstring gives the order of an iteration.

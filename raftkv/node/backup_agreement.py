@@ -15,8 +15,6 @@ that reports nothing, contradicts nothing. The last report of a voter counts eve
 second voter does not stop the backup. Failed uploads move no leadership. This module is pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -24,10 +22,10 @@ from typing import Final, NamedTuple
 from raftkv.codec.peer_messages import BackupSetup, Health
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.kv.cluster_settings import ClusterSettings
-from raftkv.membership.autopilot import MAX_LAG
+from raftkv.node.membership.autopilot import MAX_LAG
+from raftkv.node.replica.replica import Replica
 from raftkv.raft import Role
 from raftkv.raft.types import NodeId
-from raftkv.replica.replica import Replica
 
 UNDECIDED_MS: Final = 5_000
 """Several intervals of the health reports. After that, a doubtful backup is better than none."""

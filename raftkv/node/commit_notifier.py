@@ -4,13 +4,11 @@ Under load, each append carries the commit index for free. The leader therefore 
 message. A follower with a waiting client is notified at once instead, by the router.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.node.replica.interfaces import Runtime
 from raftkv.raft import Raft
 from raftkv.raft.types import Index
-from raftkv.replica.interfaces import Runtime
 
 NOTIFY_DELAY_MS: Final = 2
 """How long the leader waits for an append. There is a single timer, so an entry that commits while it runs may wait

@@ -1,7 +1,5 @@
 """The inputs from which a node is assembled: a runtime, opened storage and a configuration."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -14,13 +12,13 @@ from raftkv.codec.peer_messages import BackupSetup
 from raftkv.kv.scripts.interpreter import Interpreter
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
-from raftkv.membership.autopilot import AutopilotSettings
-from raftkv.membership.join import NO_CONTACTS, MemberInfo, MembershipListener
+from raftkv.node.membership.autopilot import AutopilotSettings
+from raftkv.node.membership.join import NO_CONTACTS, MemberInfo, MembershipListener
+from raftkv.node.repair.log_repair import ReadableLog
+from raftkv.node.replica.interfaces import DurableLog, ReplicaSettings
+from raftkv.node.replica.replica import Replica
+from raftkv.node.router.interfaces import NodeFacts, OperationsInterface, ReplyCallback, RouterSettings, SocketFacts
 from raftkv.raft.types import NodeId
-from raftkv.recovery.log_repair import ReadableLog
-from raftkv.replica.interfaces import DurableLog, ReplicaSettings
-from raftkv.replica.replica import Replica
-from raftkv.router.interfaces import NodeFacts, OperationsInterface, ReplyCallback, RouterSettings, SocketFacts
 from raftkv.storage.disk import Disk
 from raftkv.storage.state.directory import StateDirectory
 

@@ -4,8 +4,6 @@ An ephemeral node that joined also gives up its place (`membership.leaving`). Th
 runtime closes the sockets and the storage afterwards.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Final
@@ -13,10 +11,10 @@ from typing import Final
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.node.driver import Driver
 from raftkv.node.interfaces import NodeRuntime
+from raftkv.node.replica.replica import Replica
+from raftkv.node.router.frontend.stopping import FINISH_MS
+from raftkv.node.router.router import Router
 from raftkv.raft import Role
-from raftkv.replica.replica import Replica
-from raftkv.router.frontend.stopping import FINISH_MS
-from raftkv.router.router import Router
 
 POLL_MS: Final = 5
 """Interval at which the runtime calls `GracefulShutdown.poll`."""

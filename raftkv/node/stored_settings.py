@@ -7,20 +7,18 @@ Invariants:
 - While its state is being rebuilt, a node keeps the values that it had.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from raftkv.errors import Busy, NotLeader
 from raftkv.kv.cluster_settings import NO_SETTINGS, ClusterSettings
-from raftkv.membership.autopilot import Autopilot
 from raftkv.node.interfaces import NodeConfig
+from raftkv.node.membership.autopilot import Autopilot
+from raftkv.node.replica.replica import Replica
+from raftkv.node.router.replicated.proposer import Proposer
 from raftkv.raft import Role
 from raftkv.raft.types import EntryId
-from raftkv.replica.replica import Replica
-from raftkv.router.replicated.proposer import Proposer
 
 
 class StoredSettings:

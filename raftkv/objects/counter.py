@@ -1,7 +1,5 @@
 """`ReplicatedCounter`: an integer stored as a Redis string and updated with INCRBY."""
 
-from __future__ import annotations
-
 from raftkv.client.pipeline import CommandQueue
 from raftkv.errors import InvalidRequest
 from raftkv.objects.base import BlockingObject, Replicated, operation

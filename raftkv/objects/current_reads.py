@@ -10,18 +10,16 @@ A read would overtake a write that was cancelled or timed out, and is still on i
 may have removed would lose it. So after such a write, calls go through the log until one has followed it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from itertools import count
 from typing import Any, Final
 
-from raftkv import polling
 from raftkv.client.channel import pool_of
 from raftkv.client.outside_writes import is_in_transact
 from raftkv.objects.base import AsyncObject, Replicated
 from raftkv.objects.transactions.queries import Args
+from raftkv.support import polling
 
 MUST_WRITE: Final[Any] = object()
 _ANSWERS_PER_PAUSE: Final = 16

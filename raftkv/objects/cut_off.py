@@ -5,8 +5,6 @@ reads that become requests need this check. A process that does not run the node
 is in contact.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from time import monotonic
 from typing import Any, Final

@@ -4,8 +4,6 @@ All dicts of one name share a table, whatever their value types. A cell has the 
 into a new copy. If that is a short JSON scalar, which is immutable, the cell has the decoded value too.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable
 from types import NoneType, UnionType

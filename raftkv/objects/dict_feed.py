@@ -4,8 +4,6 @@ Their items are the stored (field, value) pairs, with None for a deletion. `Feed
 `CatchingUpCursor` closes it by reading the whole hash.
 """
 
-from __future__ import annotations
-
 import math
 from time import monotonic
 from typing import Any, Final

@@ -7,8 +7,6 @@ Invariant: a field is read after the feed has named it, so its label is never ol
 a cursor is given up whenever the cluster may have lost writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable

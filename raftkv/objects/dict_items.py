@@ -1,7 +1,5 @@
 """Decodes the items of a `ReplicatedDict`. Every error names its key, and no item is left out unless the caller asks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final

@@ -4,8 +4,6 @@ A string is stored as UTF-8. Any other key is stored as the byte 0xFF, which UTF
 Keys that are equal in Python have the same field, so these encodings must never change.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from contextlib import suppress
@@ -13,11 +11,11 @@ from datetime import UTC
 from typing import Any, Final
 from uuid import UUID
 
-from raftkv.dates import date, datetime
 from raftkv.errors import InvalidArguments, InvalidRequest
 from raftkv.kv.size_limits import MAX_NAME_BYTES
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.value_parts import plain_scalar
+from raftkv.support.dates import date, datetime
 
 Key = str | int | float | bytes | UUID | date | tuple[Any, ...] | None
 

@@ -1,7 +1,5 @@
 """`Labels`: the table of a dict's index. It maps each hash field to a label, and each label to its fields."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection, Hashable, Iterator
 from contextlib import suppress

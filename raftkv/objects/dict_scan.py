@@ -1,7 +1,5 @@
 """Reads all items of a dict: at one moment for its views, or page by page for `scan`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Only iteration gives values to the program, and raises `Undecodable`. Printing, 
 later writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
 from functools import cached_property
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """Watching a `ReplicatedDict`: iterators and callbacks over the change feed of its hash."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math
@@ -17,9 +15,9 @@ from raftkv.coordination.backend import RETRY_S, AsyncBackend, Backend, ThreadBa
 from raftkv.coordination.watch import AsyncWatch, Watch
 from raftkv.embedded.listener import Listener, check_callback, reporting
 from raftkv.errors import ChangesMissed, HistoryCompacted, RaftkvError, Unavailable, Undecodable
-from raftkv.events import event_logger
 from raftkv.objects.dict_feed import CatchingUpCursor, FeedCursor
 from raftkv.objects.dict_items import DictValues
+from raftkv.support.events import event_logger
 
 Value = TypeVar("Value")
 

@@ -4,8 +4,6 @@ A script needs no retry, whereas a watched transaction could starve beside a bus
 effect. Redis finds a list's element only by value, so the scripts first replace it with a unique marker.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 INSERT: Final = """

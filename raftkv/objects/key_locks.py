@@ -3,8 +3,6 @@
 This only saves work. The cluster decides each change by itself, whoever holds a lock here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Hashable
@@ -13,8 +11,8 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from raftkv.errors import Busy
-from raftkv.forks import per_process
-from raftkv.threads import check_may_wait
+from raftkv.support.forks import per_process
+from raftkv.support.threads import check_may_wait
 
 _locks: Final = per_process(WeakValueDictionary[Hashable, Any])
 _creating: Final = per_process(threading.RLock)

@@ -7,8 +7,6 @@ copied after its removal, and goes back if that is refused. In a transaction, th
 This is also where a cancelled pop puts its value back, unless it has named the key to remove.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable

@@ -13,8 +13,6 @@ Invariants:
   began close together, and uses the deadline of the first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Set

@@ -1,7 +1,5 @@
 """Refuses a write that exceeds the server's limits, before it is sent."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.client.command import AnyCommand

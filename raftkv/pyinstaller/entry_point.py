@@ -1,7 +1,5 @@
 """The `pyinstaller40` entry point."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

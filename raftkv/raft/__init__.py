@@ -97,7 +97,7 @@ Modules
 
 from typing import TYPE_CHECKING
 
-from raftkv._lazy import lazy_exports
+from raftkv.support.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from raftkv.raft.node import Raft

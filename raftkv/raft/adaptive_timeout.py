@@ -8,8 +8,6 @@ Only liveness depends on this module. Leases, CheckQuorum and all other timers u
 follower never gives up its leader early while lease reads are enabled.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.raft.config import Config

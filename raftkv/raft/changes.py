@@ -8,8 +8,6 @@ change that affects only learners or addresses takes one step.
 This module knows nothing about logs or peers. The leader decides whether a change is safe to start now.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec import Struct

@@ -7,8 +7,6 @@ An election needs two writes in succession: the candidate's vote and then a vote
 those, every election is abandoned just before it would be won.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -12,8 +12,6 @@ flight, and that write must not advance `persisted` over the new entries. So eac
 and truncating the log lowers all of these.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 

@@ -9,8 +9,6 @@ the winner records the incarnations that elected it. Afterwards a node that retu
 incarnation does not count, because it has forgotten its votes and acknowledgements.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ because a wiped node that returns under its old name has forgotten its votes and
 covers only what the message that it answers verified. The tags and the field order are part of the peer protocol.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from raftkv.raft.types import Entry, Incarnation, Index, NodeId, SnapshotMeta, Term

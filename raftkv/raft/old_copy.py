@@ -21,7 +21,7 @@ The poll is a PreVote for term 0, which every release rejects with its own term,
 version 1 does not include the log position in the rejection; the position of such a voter is taken from the PreVotes
 that it sends while there is no leader.
 
-`raftkv.recovery.old_copy` detects old copies and keeps the mark across restarts.
+`raftkv.node.repair.old_copy` detects old copies and keeps the mark across restarts.
 """
 
 from __future__ import annotations

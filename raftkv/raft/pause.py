@@ -4,8 +4,6 @@ The announcement is a heartbeat of round 0 with commit index 0. A leader has no 
 Only liveness depends on it.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.messages import Heartbeat
 from raftkv.raft.node import Raft
 

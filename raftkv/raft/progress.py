@@ -10,8 +10,6 @@ A peer is in one of three states:
 `next` is always above `match`. `match` never decreases, except when the peer has or may have lost entries (`reset`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

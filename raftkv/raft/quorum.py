@@ -4,8 +4,6 @@ A joint configuration needs a majority of *each* half (thesis, section 4.3); a m
 empty half imposes no condition.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping, Sequence
 

@@ -24,8 +24,6 @@ configuration entry that enables leases. A lease is safe only while clock drift 
 Starting a leadership transfer revokes it for the rest of the term.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from raftkv.raft.types import Index

@@ -4,8 +4,6 @@ All of them are frozen and comparable. The field order of every `array_like` cla
 so new fields go at the end and need a default.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Annotated
 

@@ -21,6 +21,7 @@ Lifecycle:
 - `reload`: reloads the TLS files, when they change and at SIGHUP.
 - `next_start`: finds what would fail the next start, and reloads the cluster secret.
 - `deleted_files`: stops the writes of a node whose log has been deleted.
+- `lua/`: the sandboxed process in which a leader runs scripts.
 - `process`: what only a dedicated node process does.
 
 Ports:

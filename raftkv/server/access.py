@@ -4,22 +4,20 @@ It also decides on *protected mode*: while the default user may do everything wi
 machine is served. That is decided at each change of users, because ACL SETUSER can set or remove the password.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
 
 from raftkv.errors import Corrupt, StorageError, Unreadable
-from raftkv.events import EventLogger
 from raftkv.kv.acl.users import DEFAULT, OPEN_DEFAULT
-from raftkv.router.users.control import AccessControl
-from raftkv.router.users.directory import KnownUsers
+from raftkv.node.router.users.control import AccessControl
+from raftkv.node.router.users.directory import KnownUsers
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.storage import users_file
 from raftkv.storage.disk import Disk
 from raftkv.storage.users_file import RESET_PATH, USERS_PATH
+from raftkv.support.events import EventLogger
 
 _RETRY_MS: Final = 5_000
 _NOT_REPLICATED_MS: Final = 10_000

@@ -1,19 +1,17 @@
 """The administration commands that any client may send: status, backups, history, leadership and membership."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec
 
+from raftkv.backup.history.keeper import Keeper
 from raftkv.codec.peer_messages import PeerMessage, TransferRequest
 from raftkv.errors import Busy, InvalidRequest, NotLeader, Unavailable
-from raftkv.history.keeper import Keeper
-from raftkv.membership.replacement import no_replacement
+from raftkv.node.membership.replacement import no_replacement
+from raftkv.node.replica.replica import Replica
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Index, Member, NodeId
-from raftkv.replica.replica import Replica
 from raftkv.server.backup.export import Exports
 from raftkv.server.settings import Address, check_name
 from raftkv.server.split_commands import GrowthCommands

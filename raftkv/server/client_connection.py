@@ -17,8 +17,6 @@ Invariants:
   and is then disconnected. A request that is merely too large gets its error and is skipped.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -36,19 +34,19 @@ from raftkv.codec.resp import (
     whole_requests,
 )
 from raftkv.codec.resp_chunked import NESTED, ChunkedEncoder, is_short
-from raftkv.events import EventLogger, event_logger
 from raftkv.kv.replies import Failure, Pushes, Reply
 from raftkv.kv.size_limits import MAX_VALUE_BYTES, MAX_WRITE_BYTES
-from raftkv.router.consistency import QUORUM, Safety
-from raftkv.router.interfaces import SingleRequest, SocketFacts
-from raftkv.router.overload.control import overtakes_backlog
-from raftkv.router.overload.departures import ClientSocket
-from raftkv.router.overload.input_budget import InputBudget, Router
-from raftkv.router.overload.limits import SHORT_BYTES, SKIPPED_BYTES_DISCOUNT
-from raftkv.router.overload.read_throttle import ReadThrottle, RequestThrottle
-from raftkv.router.overload.reply_budget import ReplyBudget, estimate_bytes
+from raftkv.node.router.consistency import QUORUM, Safety
+from raftkv.node.router.interfaces import SingleRequest, SocketFacts
+from raftkv.node.router.overload.control import overtakes_backlog
+from raftkv.node.router.overload.departures import ClientSocket
+from raftkv.node.router.overload.input_budget import InputBudget, Router
+from raftkv.node.router.overload.limits import SHORT_BYTES, SKIPPED_BYTES_DISCOUNT
+from raftkv.node.router.overload.read_throttle import ReadThrottle, RequestThrottle
+from raftkv.node.router.overload.reply_budget import ReplyBudget, estimate_bytes
 from raftkv.server.settings import Limits
 from raftkv.server.sockets import as_text, has_hung_up
+from raftkv.support.events import EventLogger, event_logger
 
 MAX_CLIENTS_REACHED: Final = Failure("ERR", "max number of clients reached")
 """Clients recognize this error by its exact text, so the limit is named in the log instead."""

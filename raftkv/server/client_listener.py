@@ -3,8 +3,6 @@
 client_connection.py handles the traffic on the connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets
@@ -13,16 +11,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftkv.events import EventLogger
 from raftkv.kv.replies import Failure
-from raftkv.router.frontend.stopping import STOPPING
-from raftkv.router.overload.limits import SWEEP_MS
+from raftkv.node.router.frontend.stopping import STOPPING
+from raftkv.node.router.overload.limits import SWEEP_MS
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, descriptors, is_from_another_machine, keep_alive, own_addresses, ports_of
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort
+from raftkv.support.events import EventLogger
 
 BACKLOG: Final = 1024
 """The length of the kernel's accept queue."""

@@ -7,8 +7,6 @@ A node locks a temporary folder before its socket gets its name. So a socket in 
 process, and the next node that needs such a folder removes it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

@@ -7,16 +7,13 @@ The log is examined by a timer, so the write path pays nothing. Other work in th
 fires, and asks `explains` whether the node must stop for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
 from raftkv.errors import DiskFull, StorageError
-from raftkv.polling import poll
-from raftkv.recovery.startup import is_only_voter
-from raftkv.replica.replica import Replica
+from raftkv.node.repair.startup import is_only_voter
+from raftkv.node.replica.replica import Replica
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.damaged import STATE_PATH
@@ -24,6 +21,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.hard_state import HARD_STATE_PATH
 from raftkv.storage.wal.wal import Wal
+from raftkv.support.polling import poll
 
 CHECK_MS: Final = 1_000
 _GRACE_SECONDS: Final = 0.5

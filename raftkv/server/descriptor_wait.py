@@ -1,15 +1,13 @@
 """`DescriptorWait`: lets a running node's disk operations wait for a free file descriptor, and reports that."""
 
-from __future__ import annotations
-
 import threading
 import time
 from typing import Final
 
-from raftkv import polling
-from raftkv.events import EventLogger
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.storage.descriptors import SHORTAGE
+from raftkv.support import polling
+from raftkv.support.events import EventLogger
 
 _PAUSE_SECONDS: Final = 0.05
 _OVER_AFTER_SECONDS: Final = 1.0

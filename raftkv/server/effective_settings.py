@@ -1,15 +1,13 @@
 """Combines a node's own settings with those that its cluster has stored (`kv.cluster_settings`)."""
 
-from __future__ import annotations
-
 import hashlib
 from copy import copy
 from dataclasses import replace
 from typing import Final
 
-from raftkv.backup.encryption import check_passphrase, has_fingerprint
-from raftkv.backup.hashes import normal_forms
-from raftkv.backup.stored_location import resolve
+from raftkv.backup.full.encryption import check_passphrase, has_fingerprint
+from raftkv.backup.stores.hashes import normal_forms
+from raftkv.backup.stores.stored_location import resolve
 from raftkv.codec.peer_messages import BackupSetup
 from raftkv.errors import InvalidSettings
 from raftkv.kv.cluster_settings import NO_SETTINGS, NUMBERS, ClusterSettings

@@ -1,11 +1,9 @@
 """The event loop on which a node runs, in its own process or embedded."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 
-from raftkv.standard_streams import fill_closed_descriptors
+from raftkv.support.standard_streams import fill_closed_descriptors
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:

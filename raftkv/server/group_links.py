@@ -5,8 +5,6 @@ A message is sent at most once: whatever is queued when a link fails is dropped.
 messages cannot delay the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final
@@ -15,10 +13,10 @@ from raftkv.codec.frames import Stream
 from raftkv.codec.group_messages import GroupMessage, Relay, encode_group_message
 from raftkv.codec.handshake import KIND_GROUP_MESSAGE, Hello
 from raftkv.errors import InvalidSettings
-from raftkv.polling import wait_for_event
 from raftkv.server.peer_connection import MAX_PUBSUB_BACKLOG_BYTES, Dialed
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address
+from raftkv.support.polling import wait_for_event
 
 IDLE_SECONDS: Final = 60.0
 REDIAL_SECONDS: Final = 0.05

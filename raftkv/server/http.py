@@ -7,8 +7,6 @@ and answered with status 500, so no request can stop the node.
 Only the names of locks and queues can require a login. Listen on loopback or on a trusted network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib
@@ -21,12 +19,12 @@ from typing import Protocol
 import msgspec
 from msgspec import Struct, structs
 
-from raftkv.events import EventLogger, event_logger
 from raftkv.server.rlimit import max_other_connections
 from raftkv.server.settings import Address
 from raftkv.server.sockets import as_text, descriptors, own_addresses
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort
+from raftkv.support.events import EventLogger, event_logger
 
 MAX_REQUEST_BYTES = 8 << 10
 REQUEST_SECONDS = 5.0

@@ -1,13 +1,11 @@
 """`Metric`: one metric with its samples. `server.metrics` renders it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 
 from msgspec import Struct
 
-from raftkv.histogram import Histogram
+from raftkv.support.histogram import Histogram
 
 Value = float | Histogram
 Samples = Mapping[str, Value] | Mapping[tuple[str, ...], Value]

@@ -1,7 +1,5 @@
 """Renders /metrics. Imported only if the node has an admin port, because the library takes several megabytes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 
@@ -11,8 +9,8 @@ from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
 from raftkv import __version__
-from raftkv.histogram import Histogram
 from raftkv.server.metric_types import Metric, gauge
+from raftkv.support.histogram import Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 """Every scraper accepts this version of the format. A newer one must be asked for."""

@@ -1,7 +1,5 @@
 """The monotonic clock of a node."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,11 +1,9 @@
 """Builds the `NodeReport`: what a node knows about its own clock, disk, limits and listeners, for `raftkv doctor`."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 
-from raftkv.backup.hashes import location_hashes
+from raftkv.backup.stores.hashes import location_hashes
 from raftkv.codec.status import Listener, NodeReport
 from raftkv.node.assembly import NodeAssembly
 from raftkv.server.backup.schedule import BackupSchedule

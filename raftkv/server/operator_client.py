@@ -1,7 +1,5 @@
 """Sends an operator's request (`codec.operator_requests`) to a peer port, for a command or for a node that completes one."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Sequence

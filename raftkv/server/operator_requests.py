@@ -1,7 +1,5 @@
 """Dispatches an operator's requests on the peer port (`codec.operator_requests`) to the parts of the node."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 

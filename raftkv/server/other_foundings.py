@@ -1,12 +1,10 @@
 """Remembers the peers whose data comes from another founding, for the log and the status."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 
-from raftkv.events import EventLogger
 from raftkv.raft.types import NodeId
+from raftkv.support.events import EventLogger
 
 RECENT_SECONDS: Final = 5.0
 """A node without a leader dials far more often than this."""

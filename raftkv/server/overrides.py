@@ -4,8 +4,6 @@ A note in the data directory has each stored value, with the node's own value at
 `raftkv config check` can compare them beside a running node. Nothing but messages depends on that note.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -13,14 +11,14 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from raftkv.backup.stored_location import stored_form
+from raftkv.backup.stores.stored_location import stored_form
 from raftkv.codec.overrides import Override
 from raftkv.errors import DiskFull, StorageError
-from raftkv.events import EventLogger
 from raftkv.kv.cluster_settings import NUMBERS, ClusterSettings
 from raftkv.server.effective_settings import as_reason
 from raftkv.server.settings import NodeSettings, Tuning
 from raftkv.storage.disk import Disk, read_file, replace_file
+from raftkv.support.events import EventLogger
 
 NOTE_PATH: Final = "stored_settings"
 _MAX_BYTES: Final = 1 << 16

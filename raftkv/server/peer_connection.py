@@ -4,8 +4,6 @@ A connection carries messages from the dialer to the acceptor. One that a reader
 acceptor `serves_readers`. `peer_link` pairs the connections, and `peer_transport` states the guarantees.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Protocol, cast
@@ -25,7 +23,6 @@ from raftkv.codec.handshake import (
 from raftkv.codec.operator_requests import MAX_OPERATOR_BYTES, encode_operator_message
 from raftkv.codec.peer_messages import PeerMessage, Publish, SnapshotOffer, decode_message, encode_message, stream_of
 from raftkv.errors import ProtocolError
-from raftkv.events import EventLogger
 from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
@@ -35,6 +32,7 @@ from raftkv.server.settings import Address
 from raftkv.server.sockets import keep_alive, limit_unsent_bytes
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
+from raftkv.support.events import EventLogger
 
 CONNECT_SECONDS = 2.0
 HANDSHAKE_SECONDS = 3.0

@@ -10,8 +10,6 @@ A network has one host for its whole life. There is a class for each phase of a 
 | running, also after a restore | `running_host.RunningHost` | answers from the replica, `Topology` and `RestoreGuard` |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -1,14 +1,12 @@
 """The readiness check behind `/readyz`, which load balancers and rolling restarts use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
 from raftkv.codec.peer_messages import Health
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.node import Raft
 from raftkv.raft.types import Index, NodeId
-from raftkv.replica.replica import Replica
 from raftkv.server.http import Check
 
 MAX_LAG: Final = 1_000

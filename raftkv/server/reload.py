@@ -1,7 +1,5 @@
 """Reloads a running node's TLS files when they change or SIGHUP asks. Other settings need a restart."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -9,10 +7,10 @@ from contextlib import contextmanager
 from typing import Final
 
 from raftkv.errors import InvalidSettings
-from raftkv.events import EventLogger, event_logger
-from raftkv.polling import polling_thread
 from raftkv.server.settings import NodeSettings
 from raftkv.server.tls import NodeTls
+from raftkv.support.events import EventLogger, event_logger
+from raftkv.support.polling import polling_thread
 
 EXPIRY_WARNING_DAYS: Final = 30
 _POLL_SECONDS: Final = 1.0

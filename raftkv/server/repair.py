@@ -1,10 +1,8 @@
-"""Runs `raftkv.recovery.log_repair.Repair` on real sockets, before the Raft core exists.
+"""Runs `raftkv.node.repair.log_repair.Repair` on real sockets, before the Raft core exists.
 
 The peer and admin ports are open. The client port is closed, so clients use other nodes. The node sends health reports,
 so that `raftkv status` shows the repair. When the repair ends, the peer port is closed and the node starts normally.
 """
-
-from __future__ import annotations
 
 import asyncio
 import os
@@ -18,10 +16,9 @@ from raftkv.codec.handshake import Hello
 from raftkv.codec.origin import Origin
 from raftkv.codec.peer_messages import Health, PeerMessage
 from raftkv.codec.status import ClusterStatus, NodeStatus
-from raftkv.events import event_logger
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.node.repair.log_repair import Ending, Repair
 from raftkv.raft.types import NodeId
-from raftkv.recovery.log_repair import Ending, Repair
 from raftkv.server.http import AdminPages, AdminServer, Check
 from raftkv.server.peer_connection import NodeInfo
 from raftkv.server.peer_host import StartingHost
@@ -29,6 +26,7 @@ from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.sockets import listen_at
 from raftkv.storage.wal.corrupt_log import CorruptLog
+from raftkv.support.events import event_logger
 
 REPAIRING = "repairing"
 """The role reported by a node that is repairing its log, before its Raft core runs."""

@@ -5,8 +5,6 @@ connection has a share. The process may also have descriptors that the node does
 what is really left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

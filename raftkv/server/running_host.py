@@ -1,7 +1,5 @@
 """The `PeerHost` of a node whose Raft core exists."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 
@@ -10,8 +8,8 @@ from raftkv.codec.handshake import Hello, RestorePhase
 from raftkv.codec.origin import Origin
 from raftkv.codec.peer_messages import PeerMessage
 from raftkv.node.assembly import NodeAssembly
+from raftkv.node.replica.origin import stated_origin
 from raftkv.raft.types import NodeId
-from raftkv.replica.origin import stated_origin
 from raftkv.server.peer_connection import MAX_GROUP_LINKS
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings

@@ -8,8 +8,6 @@ The garbage collector runs finalizers on any thread, so other libraries can put 
 Their errors say nothing about the node, and are only logged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import traceback
@@ -18,9 +16,9 @@ from functools import partial
 from typing import Any, Final
 
 from raftkv.errors import RaftkvError
-from raftkv.events import EventLogger, event_logger
 from raftkv.server.thread_pool import ThreadPool
-from raftkv.side_work import SideWork
+from raftkv.support.events import EventLogger, event_logger
+from raftkv.support.side_work import SideWork
 
 WORKER_THREADS: Final = 4
 READ_THREADS: Final = 2

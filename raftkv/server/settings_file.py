@@ -5,8 +5,6 @@ a problem, and its value is never shown, because it could be a misplaced secret.
 the file's directory, so they do not depend on the working directory.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import sys
@@ -18,8 +16,8 @@ from urllib.parse import unquote, urlsplit
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Contacts, PathOrUrl, UserField
-from raftkv.text.files import expand_path
-from raftkv.text.toml import dotted_members
+from raftkv.support.text.files import expand_path
+from raftkv.support.text.toml import dotted_members
 
 MAX_PROBLEMS: Final = 50
 _COMPARED_LETTERS: Final = 64

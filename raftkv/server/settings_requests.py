@@ -1,12 +1,10 @@
 """Serves the operator's requests behind `raftkv config get`, `set` and `unset`. `admin.cluster_settings` sends them."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from typing import Final
 
-from raftkv.backup.stored_location import stored_form
+from raftkv.backup.stores.stored_location import stored_form
 from raftkv.codec.operator_requests import (
     CheckSettings,
     Done,
@@ -19,6 +17,7 @@ from raftkv.codec.operator_requests import (
 from raftkv.errors import Busy, InvalidRequest, Unavailable, Uncertain
 from raftkv.kv.cluster_settings import NUMBERS, ClusterSettings
 from raftkv.node.assembly import NodeAssembly
+from raftkv.node.shards.former_members import present_members
 from raftkv.raft import Role
 from raftkv.server.backup.export import Exports
 from raftkv.server.backup.service import BackupService
@@ -28,8 +27,7 @@ from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 from raftkv.server.split_commands import backup_key_hash
-from raftkv.shards.former_members import present_members
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 _POLL_S: Final = 0.01
 
@@ -128,7 +126,7 @@ class SettingsRequests:
         return Unmarked([*map(as_reason, reasons)], has_ended=True)
 
     async def _check_vacant(self, where: str) -> None:
-        from raftkv.continuous.requests import CheckVacant
+        from raftkv.backup.upload.requests import CheckVacant
 
         has_ended = False
         with closing(self._backups.new_worker(where, lambda: has_ended)) as worker:

@@ -4,8 +4,6 @@ An option that the system lacks is skipped. The options only detect failures soo
 does not depend on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The operations of RAFTKV.SHARD that prepare a split. Each concerns only the node that is asked."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 
@@ -11,11 +9,11 @@ from raftkv.codec.split_facts import NodeHoldings
 from raftkv.errors import Busy, InvalidRequest, Unavailable
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.shards.usage import coordination_usage, database_usage
-from raftkv.replica.replica import Replica
+from raftkv.node.replica.replica import Replica
+from raftkv.node.shards.former_members import present_members
 from raftkv.server.settings import NodeSettings
-from raftkv.shards.former_members import present_members
 from raftkv.storage.state.directory import StateDirectory
-from raftkv.text.advice import Advice
+from raftkv.support.text.advice import Advice
 
 
 def backup_key_hash(settings: NodeSettings) -> bytes:

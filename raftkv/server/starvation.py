@@ -13,13 +13,13 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from raftkv import polling
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.raft import Role
+from raftkv.support import polling
 
 if TYPE_CHECKING:
     from raftkv.node.peer_events import PeerEvents
-    from raftkv.replica.replica import Replica
+    from raftkv.node.replica.replica import Replica
 
 PROBE_MS: Final = 500
 WINDOW_PROBES: Final = 10

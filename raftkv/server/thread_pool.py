@@ -4,14 +4,12 @@
 other threads and its `atexit` handlers. Some Python versions cannot start a thread by then, so all start in advance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 
-from raftkv.threads import NodeThread
+from raftkv.support.threads import NodeThread
 
 
 class ThreadPool:

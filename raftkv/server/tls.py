@@ -5,8 +5,6 @@ bundle does not cover or that cannot serve in both directions is therefore refus
 A replacement applies to new connections. tls_port.py encrypts the connections.
 """
 
-from __future__ import annotations
-
 import ssl
 import threading
 from collections.abc import Callable, Mapping

@@ -8,8 +8,6 @@ requests therefore keep flowing however many clients connect at once. The applic
 handshake.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time
@@ -17,11 +15,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.events import EventLogger, event_logger
 from raftkv.server.rlimit import is_reserved, max_other_connections
 from raftkv.server.sockets import as_text, descriptors
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_stream import TlsError, TlsStream
+from raftkv.support.events import EventLogger, event_logger
 from raftkv.tls.client import server_name
 from raftkv.tls.contexts import explain
 

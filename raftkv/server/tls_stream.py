@@ -5,8 +5,6 @@ the other side has finished, and takes 256 KiB for each connection. Here the own
 (tls_port.py). The stream keeps no plaintext, so flow control passes straight through in both directions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import suppress

@@ -1,20 +1,18 @@
 """Explains what a node without a leader is waiting for, in the status, in `/readyz` and in the log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftkv.codec.meeting import holding
 from raftkv.codec.status import NodeStatus
-from raftkv.events import EventLogger
-from raftkv.membership.join import Holder
-from raftkv.polling import wait_for_event
+from raftkv.node.membership.join import Holder
 from raftkv.raft.node import Raft
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import NodeId
 from raftkv.server.settings import Address
+from raftkv.support.events import EventLogger
+from raftkv.support.polling import wait_for_event
 
 LOG_DELAY_SECONDS: Final = 1.0
 """Nodes that are started together connect within this time, and log nothing."""

@@ -6,8 +6,6 @@ recover whatever the other nodes do; then all nodes are healed and must recover.
 compared with the model of the committed log.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterator, MutableMapping

@@ -1,16 +1,14 @@
 """The settings and the simulated environment that all nodes of a cluster share."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
-from raftkv.membership.autopilot import AutopilotSettings
+from raftkv.node.membership.autopilot import AutopilotSettings
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.router.interfaces import RouterSettings
 from raftkv.raft.config import Config
 from raftkv.raft.types import Member, NodeId
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.router.interfaces import RouterSettings
 from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.network import SimNetwork

@@ -3,8 +3,6 @@
 A host outlives the processes that run on it. All randomness comes from the caller's generator.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ recovery. Every request to them must have been answered, and a new write and rea
 Finally, every node's state is compared with the model of the committed log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raftkv.kv.command import Read

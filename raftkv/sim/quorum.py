@@ -1,7 +1,5 @@
 """Quorum counting that is independent of the product, so that the checkers do not rely on the code they check."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from raftkv.raft.types import Configuration, NodeId

@@ -4,8 +4,6 @@ The same seeds give the same report on any machine. The fields of `Report` are t
 people.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final

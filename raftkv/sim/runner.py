@@ -5,8 +5,6 @@ Results are yielded in seed order. By default the first failing seed ends the ru
 discarded. Workers exit when the parent exits or is interrupted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import signal

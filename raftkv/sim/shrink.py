@@ -5,8 +5,6 @@ then a bisection shortens the fault phase. Each trial is a whole run, so the num
 always breaks the rule, but may not be minimal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

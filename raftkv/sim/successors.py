@@ -7,8 +7,6 @@ In both cases the operator then restarts machines on either cluster's directory,
 own checkers and model, so an entry, a vote or a snapshot that crosses over breaks one of their rules.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from typing import Final, Protocol
@@ -17,9 +15,9 @@ from msgspec.structs import replace
 
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.restore import begin_restored_state
+from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, HardState, Member, NodeId, SnapshotMeta
-from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.sim.env.store import ModelEngine
 from raftkv.sim.environment import World
 from raftkv.sim.faults.scheduler import FaultScheduler

@@ -3,8 +3,6 @@
 Two runs of a seed have the same digest in any process. If they differ, something depends on more than the seed.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The file that names the node's last backup location, without its password, for `raftkv recover --data-dir`."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

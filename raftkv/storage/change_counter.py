@@ -4,8 +4,6 @@ The file holds two 64-bit numbers in the machine's byte order: the counter, and 
 keeps it up to date. The file is never replaced or shortened, and means nothing once its host has gone.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import threading

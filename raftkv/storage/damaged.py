@@ -10,8 +10,6 @@ Damage may be noticed long after startup, when a block is first read. The node t
 that the next start does not trust the same files.
 """
 
-from __future__ import annotations
-
 import re
 
 from raftkv.errors import StorageError, Unreadable

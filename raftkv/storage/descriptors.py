@@ -4,8 +4,6 @@ An open that fails for this reason has changed nothing, so it can be repeated. `
 node sees as a slow disk. RocksDB cannot wait, so its store is reopened later, as after a full disk.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import Final

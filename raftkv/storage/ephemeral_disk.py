@@ -4,8 +4,6 @@ The node locks the directory before giving it its final name, and holds the lock
 unlocked directory with such a name was left by a killed process, and the next ephemeral node deletes it.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -8,14 +8,12 @@ Invariants:
 - Both copies hold the same bytes. A missing or corrupt copy is restored from the other. If both are bad, the node does
   not start.
 - The identity changes in only three cases: when a cluster that lost its majority is forced into a new *epoch*
-  (`raftkv.server.recovery`), when a split moves the node to a new group (`raftkv.recovery.fork`), and when
+  (`raftkv.server.recovery`), when a split moves the node to a new group (`raftkv.node.repair.fork`), and when
   the initial members are corrected before the cluster has formed.
 - A wiped node gets a new incarnation, so its cluster treats it as a different node.
 
 The identity holds only the initial members. The current members are in the log.
 """
-
-from __future__ import annotations
 
 import hashlib
 import secrets
@@ -29,7 +27,7 @@ from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, InvariantBroken, StorageError, Unreadable
 from raftkv.raft.types import Incarnation, Member, NodeId
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.recovery_rules import RECOVERY_ADVICE, CopiesAction, FileStatus, decide_copies
+from raftkv.storage.repair_rules import RECOVERY_ADVICE, CopiesAction, FileStatus, decide_copies
 
 IDENTITY_PATHS = ("identity.1", "identity.2")
 IDENTITY_MAGIC = b"raftkvID"

@@ -4,8 +4,6 @@ Whoever holds the lock runs the node and listens on the socket. The folder is pr
 that could read the data anyway can connect. The operating system releases the lock when its process ends.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

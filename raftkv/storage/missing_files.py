@@ -4,8 +4,6 @@ The log and the store each stop listing a file before they remove it. So a file 
 both before and after it was found absent, and compaction causes no false alarm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 

@@ -6,8 +6,6 @@ holder empties it. The file has one byte once the node has run, followed by the 
 Without `take_over`, it has another byte if the program found the directory empty.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

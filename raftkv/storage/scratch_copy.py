@@ -5,8 +5,6 @@ the original, and little space: a file is a symbolic link until something writes
 itself, so those of them that can change are copied at once.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection, Iterator

@@ -4,8 +4,6 @@ The copy has the identity, the log and the state, so it includes acknowledged en
 its final name only when it is complete and durable, and no node ever deletes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing, suppress
 from itertools import count

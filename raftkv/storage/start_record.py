@@ -7,8 +7,6 @@ over the existing files, and one made by a tool that skips unchanged files.
 A directory of release 0.1.0 lacks both files. It has no history, which is no evidence of a copy.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import msgspec
@@ -17,7 +15,7 @@ from msgspec.structs import replace
 
 from raftkv.codec.attendance import AttendanceRecord
 from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
-from raftkv.codec.history import PeerMemory, Starts
+from raftkv.codec.old_copy import PeerMemory, Starts
 from raftkv.errors import Corrupt, DiskFull, StorageError, Unreadable
 from raftkv.raft.types import Index
 from raftkv.storage.disk import Disk, Fingerprint, read_file, replace_file

@@ -1,7 +1,5 @@
 """Measures a directory as `du` does."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 The state holds the users, but may be lost or older after a restart. The copy here keeps such a node closed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap

@@ -1,7 +1,5 @@
 """`Tasks`: the tasks and schedules of an application, and access to the tasks in its cluster."""
 
-from __future__ import annotations
-
 import builtins
 import importlib
 import inspect

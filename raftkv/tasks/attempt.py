@@ -1,7 +1,5 @@
 """The messages between the supervisor and a child: an attempt, and its outcome."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

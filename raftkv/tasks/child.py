@@ -6,8 +6,6 @@ through views, because its next task could otherwise conflict with this commit. 
 is ready: at its start, and after such a wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import logging
@@ -26,7 +24,7 @@ import msgspec
 
 from raftkv.embedded.node import Node
 from raftkv.embedded.run import borrow_nodes
-from raftkv.resources import resident_bytes
+from raftkv.support.resources import resident_bytes
 from raftkv.tasks.app import load
 from raftkv.tasks.attempt import Attempt, AttemptEnd
 from raftkv.tasks.conflicts import has_read_check

@@ -4,8 +4,6 @@ Children are spawned, not forked: the supervisor has threads, and may have an em
 application opened on import.
 """
 
-from __future__ import annotations
-
 import math
 import multiprocessing
 import os
@@ -24,7 +22,7 @@ import msgspec
 
 from raftkv.embedded.run import connect_to_node
 from raftkv.errors import RaftkvError
-from raftkv.interpreter import child_command
+from raftkv.support.interpreter import child_command
 from raftkv.tasks import child, guard
 from raftkv.tasks.attempt import Attempt, AttemptEnd
 

@@ -1,7 +1,5 @@
 """The exceptions that decide how an attempt ends. A task raises them, except for `SoftTimeout`, which it receives."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from raftkv.tasks.task import milliseconds

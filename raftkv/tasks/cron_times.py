@@ -9,8 +9,6 @@ cronsim finds matches on a wall clock that never changes, and this module maps t
 A *wall time* is the seconds since the epoch plus the zone's offset. No zone changes its offset twice within a day.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from datetime import UTC, timedelta, tzinfo
@@ -19,8 +17,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
-from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings
+from raftkv.support.dates import datetime
 
 _DAY_S: Final = 86_400
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)

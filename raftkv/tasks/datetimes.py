@@ -6,8 +6,6 @@ Either of two forms is used, and a plain decoder reads the same instants from bo
 - Otherwise 96-bit timestamps, with the offset in the three digits below the microseconds, which Python does not use.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from contextlib import suppress
@@ -17,8 +15,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
-from raftkv.dates import datetime
 from raftkv.objects.values.value_parts import DICTS, plain_scalar
+from raftkv.support.dates import datetime
 
 _TIMESTAMP_HEADERS: Final = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")
 _TIMESTAMP_96: Final = re.compile(rb"\xc7\x0c\xff(.{12})", re.DOTALL)

@@ -6,8 +6,6 @@ Each Django task is a raftkv task whose name is its module path. ``raftkv worker
 The backport is used if it is in ``INSTALLED_APPS``, or if Django has no tasks of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import inspect
@@ -28,8 +26,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules, import_string
 
-from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings, UnknownTask
+from raftkv.support.dates import datetime
 from raftkv.tasks.app import Tasks
 from raftkv.tasks.control import Postponed
 from raftkv.tasks.handle import TaskInfo

@@ -3,8 +3,6 @@
 Django is never imported here unless the application has imported it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,18 +3,16 @@
 The worker asks the store itself, because its node may have failed to start, or may run in another process.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from raftkv.backup.location import disconnect, locate
-from raftkv.continuous.successor import highest_claim_serves, longest_wait_s
+from raftkv.backup.continuous.successor import highest_claim_serves, longest_wait_s
+from raftkv.backup.stores.location import disconnect, locate
 from raftkv.errors import RaftkvError
-from raftkv.events import event_logger
+from raftkv.support.events import event_logger
 
 _SEARCH_EVERY_S: Final = 0.5
 _POLL_S: Final = 0.05

@@ -7,8 +7,6 @@ A child leads a session and a process group, which most programs stay in. Where 
 are found by the child's mark, which they inherit in their environment.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`TaskHandle`: the state and the result of an enqueued task."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import UTC
 from time import monotonic
@@ -15,8 +13,8 @@ from raftkv.client.operation import AsyncOperations, BlockingOperations, operati
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import POLL_S, RETRY_S, Backend, deadline_after, waiting
 from raftkv.coordination.grants import Custodian
-from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest, Refused, ReplyError, TaskCancelled, TaskFailed, Undecodable, UnknownTask
+from raftkv.support.dates import datetime
 from raftkv.tasks.job import RUNNING, Job
 from raftkv.tasks.signature import untyped_arguments
 from raftkv.tasks.values import decode_untyped

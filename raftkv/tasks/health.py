@@ -1,7 +1,5 @@
 """A worker's health probes over HTTP, at the same paths as a node's."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """`Job`: what a running task knows about its attempt."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable
@@ -12,8 +10,8 @@ from typing import Any, Final, cast
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import AtomicQueue, DeferredWrites, Participant
-from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest
+from raftkv.support.dates import datetime
 
 
 class JobWrites(DeferredWrites):

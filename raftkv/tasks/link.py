@@ -1,7 +1,5 @@
 """A worker's calls to the cluster. The supervisor's run on background threads, so an outage never delays a timeout."""
 
-from __future__ import annotations
-
 import queue
 import socket
 import threading

@@ -14,8 +14,6 @@ meanwhile, in any thread.
 - The same goes for waiting on a task that needs the lock. Starting over would not help there, so the attempt fails.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Iterator, Sequence
@@ -24,7 +22,6 @@ from dataclasses import dataclass, field
 from itertools import dropwhile
 from typing import Final
 
-from raftkv import polling
 from raftkv.client.command import AnyCommand, read
 from raftkv.client.replies import as_is
 from raftkv.coordination.backend import RETRY_S, Backend
@@ -32,6 +29,7 @@ from raftkv.coordination.grants import Custodian
 from raftkv.coordination.keeper import KeptLease
 from raftkv.errors import InvalidRequest, LockLost, RaftkvError, Refused, ReplyError, Uncertain
 from raftkv.objects.transactions.writes import ViewWrite
+from raftkv.support import polling
 from raftkv.tasks.control import Deadlock, Postponed
 from raftkv.tasks.handle import text
 from raftkv.tasks.job import Job

@@ -1,14 +1,12 @@
 """A worker's child processes: it starts the missing ones, replaces those that are used up, and ends them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from time import monotonic
 from typing import Final
 
 from raftkv.embedded.run import running_nodes
 from raftkv.errors import RaftkvError
-from raftkv.events import event_logger
+from raftkv.support.events import event_logger
 from raftkv.tasks.children import Child, Guard
 
 EXIT_S: Final = 2.0

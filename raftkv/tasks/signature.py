@@ -8,8 +8,6 @@ annotation has, such as an instance of a subclass. So a sender whose annotations
 the map the longest header, which any decoder accepts.
 """
 
-from __future__ import annotations
-
 import inspect
 import typing
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ A schedule is one delayed task in the queue of its call. Its arguments hold all 
 of that queue can. Its commit enqueues the call, and replaces the schedule by one for the next time.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import math

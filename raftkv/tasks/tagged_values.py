@@ -7,8 +7,6 @@ Programs of release 2.0.0 refuse this form. It is written only from machine vers
 version 9 keeps them working.
 """
 
-from __future__ import annotations
-
 from datetime import timezone
 from enum import Enum
 from time import monotonic
@@ -22,11 +20,11 @@ from raftkv.client.protocol import hello_field
 from raftkv.client.replies import as_is
 from raftkv.client.url import DEFAULT_TIMEOUT_S
 from raftkv.coordination.backend import RETRY_S, Backend
-from raftkv.dates import datetime
 from raftkv.errors import InvalidArguments, Unavailable
 from raftkv.kv.versions.numbers import OLDEST_LIVE_VERSION
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.untyped_parts import Leaf, encode_leaves
+from raftkv.support.dates import datetime
 
 PREFIX: Final = b"\xc1"
 HELLO: Final[AnyCommand] = about_node(as_is, "HELLO")

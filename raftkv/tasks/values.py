@@ -3,8 +3,6 @@
 Each value is decoded right after it is encoded, so that the sender gets the error that the receiver would get.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Distinguishes a data directory that existed before the tests from one that they have made or copied."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

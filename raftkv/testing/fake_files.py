@@ -1,7 +1,5 @@
 """Recognizes pyfakefs, under which a node loses its files and reports only their errors."""
 
-from __future__ import annotations
-
 import os
 
 

@@ -18,8 +18,6 @@ Invariants:
 The proxies run on an event loop in their own thread. The methods of `Links` may be called from any other thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -37,8 +35,8 @@ from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, Hello
 from raftkv.errors import ProtocolError
 from raftkv.net.addresses import Address
-from raftkv.polling import wait_for_event
 from raftkv.server.tls import NodeTls
+from raftkv.support.polling import wait_for_event
 
 Pair = tuple[str, str]
 """A path: (sender, receiver)."""

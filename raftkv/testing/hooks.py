@@ -1,6 +1,6 @@
 """Connects the library's `Hooks` to the redirections and the test worker. Importing it installs them.
 
-The package imports this module, so it must import the package's other modules late (see `raftkv._lazy`).
+The package imports this module, so it must import the package's other modules late (see `raftkv.support.lazy`).
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any
 
-from raftkv import hooks
+from raftkv.support import hooks
 
 if TYPE_CHECKING:
     from raftkv.client import Client, Dedicated

@@ -1,7 +1,5 @@
 """Ends a lease as if its holder had stopped, and has the holders in this process notice at once."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from time import monotonic
@@ -11,7 +9,7 @@ from raftkv.client import Client
 from raftkv.coordination import keeper
 from raftkv.coordination.lease import LeaseOperations
 from raftkv.errors import InvalidRequest, InvalidSettings
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 from raftkv.testing.member import CLEANUP_SECONDS
 
 _POLL_SECONDS: Final = 0.002

@@ -1,7 +1,5 @@
 """Finds the connection pools of this process, and moves them to another cluster or event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any, Final
@@ -10,7 +8,7 @@ from raftkv.client.aio import AsyncPool
 from raftkv.client.pool import Pool
 from raftkv.client.url import Settings
 from raftkv.coordination import keeper
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 type AnyPool = Pool | AsyncPool
 

@@ -1,7 +1,5 @@
 """Threads for the application's code. They are daemons, so a stuck one keeps neither a loop nor pytest from ending."""
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ In the main thread, a signal raises `Interrupted` in that code. Elsewhere, `host
 thread. No limit expires under a debugger.
 """
 
-from __future__ import annotations
-
 import bdb
 import signal
 import sys

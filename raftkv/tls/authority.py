@@ -4,8 +4,6 @@ Keys are ECDSA on P-256, for which a handshake costs a node the least. A node's 
 and as a client's, because nodes dial each other. A client's certificate cannot be used to pose as a node.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re
@@ -16,9 +14,9 @@ from datetime import UTC, timedelta
 from pathlib import Path
 from typing import Final
 
-from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import read_text
+from raftkv.support.dates import datetime
+from raftkv.support.text.files import read_text
 
 try:
     from cryptography import x509

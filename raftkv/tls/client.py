@@ -3,8 +3,6 @@
 A client reads its files again when they have changed, so a long-running program survives a renewal or a new CA.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket
@@ -16,7 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import expand_path
+from raftkv.support.text.files import expand_path
 from raftkv.tls.contexts import explain, file_versions, new_context, present, trust
 
 FilePath = str | os.PathLike[str]

@@ -4,14 +4,12 @@ A context always verifies the certificate and the host name of a server, and acc
 Every certificate that it is told to trust ends a chain, so an intermediate CA can be trusted without its root.
 """
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 from typing import Final, NoReturn
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import read_bytes, read_text
+from raftkv.support.text.files import read_bytes, read_text
 
 RENEWAL_ADVICE: Final = (
     "renew the certificates with `raftkv tls renew DIR`, where DIR holds ca.key, or at your own CA, and copy them to "

@@ -1,14 +1,12 @@
 """Renews certificates in place. Each keeps its key, its subject and its hosts, so that only one file changes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 
-from raftkv.dates import datetime
 from raftkv.errors import InvalidSettings
-from raftkv.text.files import read_text
-from raftkv.text.replacing import replacing
+from raftkv.support.dates import datetime
+from raftkv.support.text.files import read_text
+from raftkv.support.text.replacing import replacing
 from raftkv.tls.authority import load_authority, renewed
 
 

@@ -8,8 +8,8 @@ happened.
 import signal
 from itertools import count
 
-from raftkv.polling import poll
 from raftkv.storage.ephemeral_disk import EphemeralDisk
+from raftkv.support.polling import poll
 from tests.automation import rules
 from tests.waiting import DEADLINE_SECONDS
 

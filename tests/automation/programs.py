@@ -27,8 +27,8 @@ import raftkv_cli.commands.status  # noqa: F401 # loaded once, for all forked co
 from raftkv import Node
 from raftkv.errors import RaftkvError
 from raftkv.objects.syncobj import SyncObj, SyncObjConf, SyncObjException, replicated
-from raftkv.polling import poll
 from raftkv.server.process.signals import unblock_stop_signals
+from raftkv.support.polling import poll
 from raftkv_cli.__main__ import main as raftkv_command
 
 LIFETIME_SECONDS = 3600

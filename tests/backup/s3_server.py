@@ -37,6 +37,6 @@ class Clock:
 
 def pausing_clock(monkeypatch):
     """Return a `Clock` that times the retries of requests."""
-    monkeypatch.setattr("raftkv.backup.s3_requests.time", clock := Clock())
-    monkeypatch.setattr("raftkv.backup.s3_requests.polling", clock)
+    monkeypatch.setattr("raftkv.backup.stores.s3_requests.time", clock := Clock())
+    monkeypatch.setattr("raftkv.backup.stores.s3_requests.polling", clock)
     return clock

@@ -1,9 +1,9 @@
 """Backups of an in-memory state machine, which need no node."""
 
-from raftkv.backup.archive import write_backup
-from raftkv.backup.location import locate
-from raftkv.backup.manifest import Source
-from raftkv.backup.pages import read_page
+from raftkv.backup.full.archive import write_backup
+from raftkv.backup.full.manifest import Source
+from raftkv.backup.full.pages import read_page
+from raftkv.backup.stores.location import locate
 from raftkv.kv.state_machine import read_position
 from tests.kv.driver import START_MS, Driver
 

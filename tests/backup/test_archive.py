@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.archive import Backup, read_manifest, write_backup
-from raftkv.backup.location import locate
-from raftkv.backup.manifest import encode_body, encode_file
-from raftkv.backup.pages import PAGE_BYTES
+from raftkv.backup.full.archive import Backup, read_manifest, write_backup
+from raftkv.backup.full.manifest import encode_body, encode_file
+from raftkv.backup.full.pages import PAGE_BYTES
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError, InvalidSettings
 from tests.backup.samples import PASSPHRASE, backed_up, filled, pages_of, source_of
 from tests.kv.driver import rows_of

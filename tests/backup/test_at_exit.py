@@ -7,8 +7,8 @@ from unittest.mock import patch
 import fsspec
 import pytest
 
-from raftkv.backup.at_exit import StoreSettings, current_settings, only_child_reaches
-from raftkv.backup.location import locate
+from raftkv.backup.stores.at_exit import StoreSettings, current_settings, only_child_reaches
+from raftkv.backup.stores.location import locate
 from raftkv.net.loopback import HOST
 from raftkv_bench.systems.s3_server import running_s3
 

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from raftkv.backup.location import locate, reported
+from raftkv.backup.stores.location import locate, reported
 from raftkv.errors import BackupError
 
 fsspec = pytest.importorskip("fsspec")

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from raftkv.backup.archive import Backup
-from raftkv.backup.child import ChildBackupSet, Destination
-from raftkv.backup.location import locate
-from raftkv.backup.retention import name_of
+from raftkv.backup.full.archive import Backup
+from raftkv.backup.full.child import ChildBackupSet, Destination
+from raftkv.backup.full.retention import name_of
+from raftkv.backup.stores.location import locate
 from raftkv.codec.origin import UNKNOWN_ORIGIN
 from raftkv.errors import BackupError, Unavailable
 from tests.backup.restored_nodes import address

@@ -3,8 +3,8 @@
 import pytest
 from click.testing import CliRunner
 
-from raftkv.backup.location import locate
-from raftkv.backup.transfers import RETRY_S
+from raftkv.backup.stores.location import locate
+from raftkv.backup.stores.transfers import RETRY_S
 from raftkv_bench.systems.s3_server import _error
 from raftkv_cli.main import main
 from tests.backup.s3_server import pausing_clock
@@ -30,8 +30,8 @@ COMMANDS = {
 def clock(s3, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
-    monkeypatch.setattr("raftkv.backup.s3_requests._FIRST_PAUSE_S", 1.0)
-    monkeypatch.setattr("raftkv_cli.backups.location.time", clock := pausing_clock(monkeypatch))
+    monkeypatch.setattr("raftkv.backup.stores.s3_requests._FIRST_PAUSE_S", 1.0)
+    monkeypatch.setattr("raftkv_cli.config.backup_location.time", clock := pausing_clock(monkeypatch))
     return clock
 
 

@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from raftkv.backup.hashes import location_hashes, normal_forms
+from raftkv.backup.stores.hashes import location_hashes, normal_forms
 
 SECRET = b"the secret of the cluster"
 

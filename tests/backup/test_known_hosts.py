@@ -6,7 +6,7 @@ from base64 import b64decode
 
 import pytest
 
-from raftkv.backup import known_hosts
+from raftkv.backup.stores import known_hosts
 
 KEY = "AAAAC3NzaC1lZDI1NTE5AAAAI" + "A" * 43
 LINES = [

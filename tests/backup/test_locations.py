@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from raftkv.backup.location import FileTooLarge, locate
-from raftkv.backup.transfers import CHUNK_BYTES, read_whole
+from raftkv.backup.stores.location import FileTooLarge, locate
+from raftkv.backup.stores.transfers import CHUNK_BYTES, read_whole
 
 
 @pytest.fixture(params=["local", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("memory", "s3", "sftp"))])

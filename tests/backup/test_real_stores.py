@@ -8,8 +8,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from raftkv.backup.location import locate
-from raftkv.backup.urls import S3_BLOCK_BYTES
+from raftkv.backup.stores.location import locate
+from raftkv.backup.stores.urls import S3_BLOCK_BYTES
 from tests.backup import real_stores
 from tests.e2e.cluster import Cluster
 from tests.waiting import run_program

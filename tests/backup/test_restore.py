@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backup.archive import Backup
-from raftkv.backup.restore import Target, restore
+from raftkv.backup.full.archive import Backup
+from raftkv.backup.full.unpack import Target, restore
 from raftkv.errors import BackupError, RaftkvError
-from raftkv.recovery.startup import check_data_directory
+from raftkv.node.repair.startup import check_data_directory
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import Wal, WalSettings

@@ -7,11 +7,11 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup import retention
-from raftkv.backup.archive import Backup
-from raftkv.backup.location import locate
-from raftkv.backup.manifest import MANIFEST_FILE
-from raftkv.backup.retention import BackupSet, name_of
+from raftkv.backup.full import retention
+from raftkv.backup.full.archive import Backup
+from raftkv.backup.full.manifest import MANIFEST_FILE
+from raftkv.backup.full.retention import BackupSet, name_of
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError
 from tests.backup.samples import CLUSTER_ID, PASSPHRASE, backed_up, filled, pages_of, source_of
 

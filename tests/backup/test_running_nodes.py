@@ -7,9 +7,9 @@ import pytest
 from structlog.testing import capture_logs
 
 import raftkv
-from raftkv.backup.archive import Backup
-from raftkv.backup.download import download
-from raftkv.backup.location import locate
+from raftkv.backup.full.archive import Backup
+from raftkv.backup.full.download import download
+from raftkv.backup.stores.location import locate
 from raftkv.client.direct import DirectConnection
 from raftkv.codec.origin import UNKNOWN_ORIGIN
 from raftkv.errors import ReplyError

@@ -6,9 +6,9 @@ import random
 import fsspec
 import pytest
 
-from raftkv.backup import urls
-from raftkv.backup.archive import Backup, write_backup
-from raftkv.backup.location import locate
+from raftkv.backup.full.archive import Backup, write_backup
+from raftkv.backup.stores import urls
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError
 from tests.backup.samples import backed_up, filled, pages_of, source_of
 

@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from raftkv.backup import transfers, urls
-from raftkv.backup.location import check_exists, locate
+from raftkv.backup.stores import transfers, urls
+from raftkv.backup.stores.location import check_exists, locate
 from raftkv_bench.systems.s3_server import _error, _Handler
 from tests.backup.samples import backed_up, filled
 from tests.waiting import DEADLINE_SECONDS
@@ -189,7 +189,7 @@ def test_an_upload_that_the_store_does_not_read_is_given_up(s3, monkeypatch, ste
 
 def test_a_request_that_progresses_has_no_time_limit(s3, monkeypatch):
     monkeypatch.setattr(transfers, "STALL_S", 0.002)
-    monkeypatch.setattr("raftkv.backup.s3_requests._POLL_S", 0.001)
+    monkeypatch.setattr("raftkv.backup.stores.s3_requests._POLL_S", 0.001)
     steps = threading.Semaphore(0)
     bucket = locate("s3://backups", on_progress=steps.release)._requests
     request = asyncio.to_thread(lambda: all(steps.acquire(timeout=DEADLINE_SECONDS) for _ in range(20)))

@@ -6,9 +6,9 @@ from concurrent.futures import Future
 
 import pytest
 
-from raftkv.backup.location import is_archived, limit_retries, locate, reported
-from raftkv.backup.transfers import BRIEF_RETRY_S, RETRY_S
-from raftkv.continuous.catalog import Catalog
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.stores.location import is_archived, limit_retries, locate, reported
+from raftkv.backup.stores.transfers import BRIEF_RETRY_S, RETRY_S
 from raftkv.errors import BackupError
 from raftkv_bench.systems.s3_server import _error, _Handler
 from tests.backup.s3_server import pausing_clock
@@ -92,7 +92,7 @@ def test_a_caller_that_has_stopped_sends_no_further_request(s3):
 
 
 def test_a_broken_connection_is_retried_for_long_only_if_the_store_has_answered(location, clock, monkeypatch):
-    monkeypatch.setattr("raftkv.backup.s3_requests._LONGEST_PAUSE_S", RETRY_S)
+    monkeypatch.setattr("raftkv.backup.stores.s3_requests._LONGEST_PAUSE_S", RETRY_S)
     monkeypatch.setattr(_Handler, "do_GET", lambda handler: setattr(handler, "close_connection", True))
     failure_of(location.names)
     assert clock.slept_s == pytest.approx(BRIEF_RETRY_S, abs=0.01)

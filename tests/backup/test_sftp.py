@@ -7,9 +7,9 @@ import traceback
 
 import pytest
 
-from raftkv.backup.archive import Backup
-from raftkv.backup.location import locate
-from raftkv.backup.retention import BackupSet, name_of
+from raftkv.backup.full.archive import Backup
+from raftkv.backup.full.retention import BackupSet, name_of
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError, InvalidSettings
 from tests.backup.samples import CLUSTER_ID, backed_up, filled, pages_of, source_of
 from tests.kv.driver import START_MS
@@ -17,7 +17,7 @@ from tests.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-# As in raftkv.backup.sftp_files, whose import of paramiko would slow down the collection of tests.
+# As in raftkv.backup.stores.sftp_files, whose import of paramiko would slow down the collection of tests.
 BLOCK_BYTES = 32 << 10
 MAX_IN_FLIGHT = 64
 

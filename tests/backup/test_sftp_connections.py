@@ -6,9 +6,9 @@ import random
 import pytest
 
 import raftkv
-from raftkv.backup.location import disconnect, locate
-from raftkv.backup.transfers import CHUNK_BYTES
-from raftkv.continuous.parallel import in_parallel
+from raftkv.backup.continuous.parallel import in_parallel
+from raftkv.backup.stores.location import disconnect, locate
+from raftkv.backup.stores.transfers import CHUNK_BYTES
 from raftkv.errors import BackupError
 from raftkv.net.loopback import HOST, Ports
 from tests.waiting import DEADLINE_SECONDS, wait_until

@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
-from raftkv.backup import transfers
-from raftkv.backup.location import locate
+from raftkv.backup.stores import transfers
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError
 from tests.waiting import DEADLINE_SECONDS
 
@@ -18,7 +18,7 @@ NO_SUCH_FILE, DENIED, FAILURE, UNSUPPORTED = 2, 3, 4, 8
 
 @pytest.mark.parametrize(("offered", "sizes"), [(True, [65_536, 100_000]), (False, [])])
 def test_a_file_is_synced_in_steps_if_the_server_offers_it(sftp, monkeypatch, offered, sizes):
-    monkeypatch.setattr("raftkv.backup.sftp_files.SYNC_BYTES", 65_536)
+    monkeypatch.setattr("raftkv.backup.stores.sftp_files.SYNC_BYTES", 65_536)
     sftp.offers_fsync = offered
     locate(sftp.url("/")).put("file", bytes(100_000))
     assert sftp.synced_sizes == sizes
@@ -82,7 +82,7 @@ def test_a_server_that_hangs_is_given_up(sftp, monkeypatch, command):
 def test_a_connection_that_takes_no_more_data_is_given_up(monkeypatch):
     from paramiko import Packetizer
 
-    from raftkv.backup.sftp import _Socket
+    from raftkv.backup.stores.sftp import _Socket
 
     monkeypatch.setattr(transfers, "STALL_S", 0.05)
     near, far = socket.socketpair()

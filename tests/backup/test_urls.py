@@ -5,7 +5,7 @@ import traceback
 
 import pytest
 
-from raftkv.backup.location import check_location, redacted
+from raftkv.backup.stores.location import check_location, redacted
 from raftkv.errors import InvalidSettings
 from tests.backup.restored_nodes import run
 

@@ -1,7 +1,5 @@
 """A server that sends the same reply to every request."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

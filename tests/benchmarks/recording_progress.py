@@ -1,7 +1,5 @@
 """A test double for the progress display of a benchmark."""
 
-from __future__ import annotations
-
 
 class RecordingProgress:
     """A progress display that records the system of each trial."""

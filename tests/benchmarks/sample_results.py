@@ -1,7 +1,5 @@
 """Sample results of a benchmark."""
 
-from __future__ import annotations
-
 from raftkv_bench.histogram import encoded
 from raftkv_bench.results import Machine, Recorder, Results, SystemFacts
 

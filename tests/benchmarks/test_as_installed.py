@@ -1,7 +1,5 @@
 """Tests for benchmarks without external tools, for a user's own cluster, and for the report's forms."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import nullcontext
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the lookup of acknowledged writes after the leader is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

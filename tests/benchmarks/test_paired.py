@@ -1,7 +1,5 @@
 """`raftkv bench against` alternates bursts between two running versions, and gives an interval."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

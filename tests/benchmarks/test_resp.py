@@ -1,7 +1,5 @@
 """Tests for the data that is loaded before a measurement."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import zlib

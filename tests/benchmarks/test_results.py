@@ -1,7 +1,5 @@
 """Tests for results files, tables, reports, plots and comparisons."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the summary that opens the HTML report."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the compared systems, with real servers where installed. raftkv itself is in `test_scenarios`."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A fake leader for the cluster client. It handles HELLO, COMMAND and sessions; the test handles the rest."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

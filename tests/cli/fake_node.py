@@ -1,7 +1,5 @@
 """A fake node: a RESP server whose replies come from the test."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftkv.admin.reporter import Hint
-from raftkv.text.advice import Advice
+from raftkv.support.text.advice import Advice
 from raftkv_cli import output
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.hints import options_for, shell_word

@@ -1,7 +1,5 @@
 """The root command: its subcommands, its entry points, what it imports, and shell completion."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

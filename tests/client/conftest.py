@@ -1,7 +1,5 @@
 """A real redis-server, the reference for what the clients send and how they parse replies."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The protocol of a client, connected to nodes that reply from a script."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The asyncio client: cancellation, and idle connections that close or hang."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

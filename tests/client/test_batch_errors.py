@@ -1,7 +1,5 @@
 """The single error raised for a batch is true of all its commands, and no outcome is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """Argument encoding, reply parsing and routing, and the absence of sockets and clocks in the sans-I/O modules."""
 
-from __future__ import annotations
-
 import ast
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Connection timeouts, including name resolution and hosts with several addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -1,7 +1,5 @@
 """The client core under time pressure: a call ends by its deadline and reports why it failed."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 import pytest

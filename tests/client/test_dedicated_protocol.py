@@ -1,7 +1,5 @@
 """The protocol of a dedicated connection: which commands are resent after a failure, and which errors are raised."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

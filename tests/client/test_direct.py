@@ -1,7 +1,5 @@
 """`DirectConnection` reports every reply and every failure of one node unchanged."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

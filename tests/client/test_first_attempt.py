@@ -1,7 +1,5 @@
 """The first attempt of a single read or write needs no retry state, and behaves like one that has it."""
 
-from __future__ import annotations
-
 import random
 from unittest import mock
 

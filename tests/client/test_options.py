@@ -1,7 +1,5 @@
 """Each call runs with the options of its own view, despite shared connections and faults."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """The connection pool of the blocking client: limits and fairness between threads."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

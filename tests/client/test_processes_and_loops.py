@@ -1,7 +1,5 @@
 """A client's connections and sessions belong to one process and one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

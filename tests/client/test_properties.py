@@ -1,7 +1,5 @@
 """Under random faults, a client reports correct outcomes in order. Mutants of each rule of the core are caught."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator, Sequence
 

@@ -1,7 +1,5 @@
 """The sans-I/O core of the clients: the requests that it sends and how it handles replies."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
@@ -18,7 +16,7 @@ from raftkv.client.url import Address
 from raftkv.codec.resp import encode_reply
 from raftkv.errors import Busy, InvalidRequest, ReplyError, Unavailable, Uncertain
 from raftkv.kv.commands.table import SPECS
-from raftkv.router.frontend.commands.command import describe
+from raftkv.node.router.frontend.commands.command import describe
 from tests.client.network import NODES, Line, World, drive
 from tests.client.scripted_nodes import GET, INCR, ClientHarness
 

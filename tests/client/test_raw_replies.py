@@ -1,7 +1,5 @@
 """The RESP parser that preserves wire types."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Every class that takes a node explains how to open one if it gets a path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

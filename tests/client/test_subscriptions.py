@@ -1,7 +1,5 @@
 """Subscriptions deliver messages in order and report gaps."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

@@ -1,7 +1,5 @@
 """Read routing: load-balancing policies, node health and address discovery."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The transaction protocol: watched keys are read once, and a transaction is applied once despite failover."""
 
-from __future__ import annotations
-
 import pytest
 from redis.lock import Lock
 
@@ -10,7 +8,7 @@ from raftkv.client.pipeline import any_command
 from raftkv.client.protocol import Broken, Effect, Exchange, Outcome
 from raftkv.client.replies import Answer, as_done, as_integer, as_string, as_string_or_none
 from raftkv.errors import ProtocolError, RaftkvError, ReplyError, Unavailable, Uncertain, WatchFailed
-from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL
+from raftkv.node.replica.disk_space import DISK_FULL, FOLLOWERS_FULL
 from tests.client.scripted_nodes import GET, INCR, ClientHarness, attempt
 
 SET: AnyCommand = write(as_done, "SET", "n", 5)

@@ -1,7 +1,5 @@
 """The static types of the clients. `make lint` checks them, and they also hold at run time."""
 
-from __future__ import annotations
-
 from typing import assert_type
 
 from raftkv import connect, connect_async

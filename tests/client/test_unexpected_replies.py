@@ -1,7 +1,5 @@
 """Late and unsolicited replies are never mistaken for the reply to the next request."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Parsing and validation of client URLs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -5,8 +5,8 @@ import os
 import pytest
 
 import raftkv
-from raftkv.backup.location import LocalDirectory
-from raftkv.backup.moved import MOVED_FILE
+from raftkv.backup.stores.location import LocalDirectory
+from raftkv.backup.stores.moved import MOVED_FILE
 from raftkv.errors import BackupError
 from raftkv.node import backup_agreement
 from raftkv_bench.systems.s3_server import BUCKET

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.admin.peer_ports import PeerPorts
-from raftkv.backup.location import LocalDirectory
-from raftkv.backup.moved import MOVED_FILE, record_move
+from raftkv.backup.stores.location import LocalDirectory
+from raftkv.backup.stores.moved import MOVED_FILE, record_move
+from raftkv.backup.upload import requests
 from raftkv.codec.operator_requests import Done, ReadSettings, SettingsReport, StoreSettings
-from raftkv.continuous import requests
 from raftkv.errors import Unavailable
 from raftkv.net.addresses import Address
 from raftkv.server.backup.move import BackupMove

@@ -5,13 +5,13 @@ from unittest import mock
 
 import pytest
 
-from raftkv.backup.location import LocalDirectory
-from raftkv.backup.moved import check_not_moved, record_move, why_moved
-from raftkv.backup.stored_location import resolve, stored_form
+from raftkv.backup.continuous.header import Header
+from raftkv.backup.stores.location import LocalDirectory
+from raftkv.backup.stores.moved import check_not_moved, record_move, why_moved
+from raftkv.backup.stores.stored_location import resolve, stored_form
+from raftkv.backup.upload.moving import check_vacant, leave
+from raftkv.backup.upload.requests import Open, RecordMove, Session
 from raftkv.codec.peer_messages import BackupSetup
-from raftkv.continuous.header import Header
-from raftkv.continuous.moving import check_vacant, leave
-from raftkv.continuous.requests import Open, RecordMove, Session
 from raftkv.errors import BackupError, Busy, InvalidRequest, InvalidSettings
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.cluster_settings import NO_SETTINGS, ClusterSettings
@@ -21,7 +21,7 @@ from raftkv.node.backup_agreement import judge
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration
 from raftkv.server.backup.move import BackupMove
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from tests.continuous.model import Cluster, founded, next_epoch_of, running
 from tests.kv.driver import START_MS, empty_store
 

@@ -1,7 +1,5 @@
 """Sample handshake messages, and a strategy that draws replies."""
 
-from __future__ import annotations
-
 import msgspec
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Ways to split bytes into pieces, as a network may."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Frames: payloads arrive whole and in order, control overtakes bulk, and corrupt or oversized frames are rejected."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """RESP: requests split at any byte, Redis's error messages, bounds on memory and work, and RESP2 and RESP3 replies."""
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 from collections.abc import Iterable

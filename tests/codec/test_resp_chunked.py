@@ -1,7 +1,5 @@
 """Chunked encoding of long replies yields the same bytes, in chunks of bounded size."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

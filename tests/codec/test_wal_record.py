@@ -1,7 +1,5 @@
 """The WAL format: round trips, every flipped bit, every truncation, and arbitrary bytes."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given, settings

@@ -7,8 +7,8 @@ from raftkv.codec import frames, handshake, meeting, peer_messages
 from raftkv.kv.replies import encode_replies
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions.rules import Rules
-from raftkv.membership import join
-from raftkv.replica.state_drop import DROPPED
+from raftkv.node.membership import join
+from raftkv.node.replica.state_drop import DROPPED
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 
@@ -33,7 +33,7 @@ JSON_TYPES = {
     "bench load": "raftkv_bench.cluster_load.result:Result",
     "health": "raftkv.admin.diagnosis.health:Health",
     "doctor": "raftkv.admin.diagnosis.checks:Finding",
-    "backup verify": "raftkv.backup.manifest:Manifest",
+    "backup verify": "raftkv.backup.full.manifest:Manifest",
     "import-redis": "raftkv.admin.transfer.report:Summary",
     "tasks list": "raftkv.tasks:TaskInfo",
 }

@@ -3,8 +3,6 @@
 Any reply that the tables below do not mention is compared byte for byte. So is every error.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The syntax comes from Redis's COMMAND DOCS and the list of commands from raftkv'
 automatically. This module only defines plausible values for each argument name and type.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final

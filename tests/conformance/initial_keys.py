@@ -1,7 +1,5 @@
 """The requests that create keys of every type before a comparison with Redis."""
 
-from __future__ import annotations
-
 from tests.conformance.grammar import Words
 
 FURNITURE: list[Words] = [

@@ -1,7 +1,5 @@
 """The comparison rules still detect replies that really differ."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.differences import agree, corrections, is_nondeterministic

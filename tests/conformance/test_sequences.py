@@ -6,8 +6,6 @@ MULTI and WATCH. `differences` lists the intended differences, and `grammar` gen
 ``RAFTKV_SEQUENCES=5 pytest tests/conformance`` runs five times as many sequences.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

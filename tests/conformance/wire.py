@@ -3,8 +3,6 @@
 Values are not decoded: two replies are equal if their bytes are.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -7,19 +7,19 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.manifest import state_facts
-from raftkv.backup.pages import pages_of
-from raftkv.backup.retention import BackupSet
-from raftkv.continuous.branch import Branch
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.claims import claim_above, list_claims, write_claim
-from raftkv.continuous.entries import Entries
-from raftkv.continuous.header import Header, log_name
-from raftkv.continuous.pieces import Point
-from raftkv.continuous.requests import Audit, FindFork, Open, Prune, Session
-from raftkv.continuous.selection import select
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.claims import claim_above, list_claims, write_claim
+from raftkv.backup.continuous.header import Header, log_name
+from raftkv.backup.continuous.pieces import Point
+from raftkv.backup.full.manifest import state_facts
+from raftkv.backup.full.pages import pages_of
+from raftkv.backup.full.retention import BackupSet
+from raftkv.backup.history.spans import Record
+from raftkv.backup.restore.source import select
+from raftkv.backup.upload.branch import Branch
+from raftkv.backup.upload.entries import Entries
+from raftkv.backup.upload.requests import Audit, FindFork, Open, Prune, Session
 from raftkv.errors import BackupError
-from raftkv.history.spans import Record
 from raftkv.kv.restore import begin_restored_state
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, EntryKind

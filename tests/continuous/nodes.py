@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from raftkv.backup.manifest import MANIFEST_FILE
+from raftkv.backup.full.manifest import MANIFEST_FILE
 from tests.backup.restored_nodes import run
 from tests.objects.conftest import node_at
 from tests.waiting import wait_until

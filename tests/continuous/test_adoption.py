@@ -4,9 +4,9 @@ from unittest import mock
 
 import pytest
 
-from raftkv.admin.backups.pruning import Pruning
-from raftkv.backup.retention import SUPERSEDED_GRACE_MS, name_of
-from raftkv.continuous.catalog import Catalog
+from raftkv.admin.backup.pruning import Pruning
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.full.retention import SUPERSEDED_GRACE_MS, name_of
 from raftkv.errors import BackupError
 from tests.continuous.model import Cluster, Killed, assert_refused, founded, heir_of, next_epoch_of, running
 

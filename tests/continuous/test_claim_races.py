@@ -4,13 +4,13 @@ from unittest.mock import Mock
 
 from msgspec.structs import replace
 
-from raftkv.admin.backups.rollback import Rollback
-from raftkv.backup.archive import no_progress
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.claims import claim_above, list_claims, write_claim
-from raftkv.continuous.header import Header
-from raftkv.continuous.retention import prune_ancestors
-from raftkv.continuous.takeover import Takeover
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.claims import claim_above, list_claims, write_claim
+from raftkv.backup.continuous.header import Header
+from raftkv.backup.continuous.retention import prune_ancestors
+from raftkv.backup.full.archive import no_progress
+from raftkv.backup.restore.takeover import Takeover
 from tests.continuous.model import Cluster
 from tests.kv.driver import Driver, empty_store
 

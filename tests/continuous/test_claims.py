@@ -6,14 +6,15 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.archive import no_progress
-from raftkv.backup.location import locate
-from raftkv.continuous import catalog, takeover
-from raftkv.continuous.automatic import find_newest
-from raftkv.continuous.claims import check_claim, claim_above, list_claims, write_claim
-from raftkv.continuous.replay import header_of
-from raftkv.continuous.successor import find_successor
-from raftkv.continuous.takeover import Takeover
+from raftkv.backup.continuous import catalog
+from raftkv.backup.continuous.claims import check_claim, claim_above, list_claims, write_claim
+from raftkv.backup.continuous.successor import find_successor
+from raftkv.backup.full.archive import no_progress
+from raftkv.backup.restore import takeover
+from raftkv.backup.restore.automatic import find_newest
+from raftkv.backup.restore.replay import header_of
+from raftkv.backup.restore.takeover import Takeover
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError, Fenced
 from tests.continuous.model import Claimant
 from tests.kv.driver import Driver, empty_store

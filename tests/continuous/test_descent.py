@@ -2,10 +2,10 @@
 
 import pytest
 
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.times import log_at
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.times import log_at
+from raftkv.backup.history.protocol import Place, Time
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from tests.continuous.model import Cluster, assert_refused, heir_of, running
 
 

@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from raftkv.backup.location import locate
-from raftkv.continuous import successor
-from raftkv.continuous.claims import claim_above, list_claims, write_claim
+from raftkv.backup.continuous import successor
+from raftkv.backup.continuous.claims import claim_above, list_claims, write_claim
+from raftkv.backup.stores.location import locate
 from raftkv.net.loopback import HOST, Ports
 from raftkv.tasks.fenced import wait_for_successor
 from tests.continuous.nodes import logging_node
@@ -18,7 +18,8 @@ pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
 
 APP = """
 import logging, raftkv
-from raftkv.continuous import claims, takeover
+from raftkv.backup.continuous import claims
+from raftkv.backup.restore import takeover
 
 logging.basicConfig(level=logging.INFO)
 node = raftkv.Node(
@@ -99,7 +100,7 @@ def test_the_wait_for_a_dead_successor_ends(tmp_path, root, monkeypatch, caplog)
 
 
 def test_a_claim_that_is_lower_only_in_its_last_digit_does_not_serve(tmp_path, root, monkeypatch):
-    monkeypatch.setattr("raftkv.continuous.takeover.claim_above", lambda highest: f"{1:012}-{0:016}")
+    monkeypatch.setattr("raftkv.backup.restore.takeover.claim_above", lambda highest: f"{1:012}-{0:016}")
     instance(tmp_path / "old").start().close()
     write_claim(root, f"{1:012}-{1:016}")
     assert not successor.highest_claim_serves(root)

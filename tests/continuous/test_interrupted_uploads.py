@@ -5,15 +5,15 @@ import io
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.archive import no_progress
-from raftkv.backup.location import existing, locate
-from raftkv.backup.retention import name_of
-from raftkv.continuous.automatic import find_newest, publish
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.header import Header, log_name
-from raftkv.continuous.log import Log
-from raftkv.continuous.pieces import framed, read_framed
-from raftkv.continuous.requests import Prune
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.header import Header, log_name
+from raftkv.backup.continuous.log import Log
+from raftkv.backup.continuous.pieces import framed, read_framed
+from raftkv.backup.full.archive import no_progress
+from raftkv.backup.full.retention import name_of
+from raftkv.backup.restore.automatic import find_newest, publish
+from raftkv.backup.stores.location import existing, locate
+from raftkv.backup.upload.requests import Prune
 from raftkv.errors import BackupError
 from tests.continuous.model import Cluster, Directory, heir_of
 

@@ -1,6 +1,6 @@
 """The age of the oldest write that is not backed up."""
 
-from raftkv.continuous.lag import MAX_SAMPLES, Lag
+from raftkv.backup.upload.lag import MAX_SAMPLES, Lag
 
 
 def test_idle_time_does_not_count():

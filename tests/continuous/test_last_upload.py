@@ -45,7 +45,7 @@ signal.signal(signal.SIGTERM, signal.SIG_DFL)
 write_and_terminate()
 """
 AFTER_AN_EVENT_LOOP = """
-from raftkv.native import signal_action
+from raftkv.support.native import signal_action
 async def main():
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, print)
 {start}

@@ -4,10 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.backup.location import locate
-from raftkv.continuous import pieces
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.pieces import (
+from raftkv.backup.continuous import pieces
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.pieces import (
     ROOT,
     Content,
     DamagedPiece,
@@ -18,10 +17,11 @@ from raftkv.continuous.pieces import (
     TornPiece,
     new_piece,
 )
-from raftkv.continuous.replay import Replay
+from raftkv.backup.history.protocol import Place
+from raftkv.backup.history.spans import Record
+from raftkv.backup.restore.replay import Replay
+from raftkv.backup.stores.location import locate
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place
-from raftkv.history.spans import Record
 from tests.backup.samples import PASSPHRASE
 from tests.kv.driver import Driver, empty_store
 

@@ -5,12 +5,12 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.pages import pages_of
-from raftkv.backup.retention import BackupSet, name_of
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.selection import select
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.full.pages import pages_of
+from raftkv.backup.full.retention import BackupSet, name_of
+from raftkv.backup.history.protocol import Place, Time
+from raftkv.backup.restore.source import select
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from raftkv.server.recovery.backups import backup_holding
 from tests.backup.samples import PASSPHRASE
 from tests.continuous.model import Bucket, Cluster

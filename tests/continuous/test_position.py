@@ -1,7 +1,7 @@
 """Which entries count as backed up, in each order of uploads, audits, full backups and losses."""
 
-from raftkv.continuous.pieces import ROOT, Piece
-from raftkv.continuous.position import BackupPosition
+from raftkv.backup.continuous.pieces import ROOT, Piece
+from raftkv.backup.upload.position import BackupPosition
 
 FIRST, SECOND = Piece(1, 10, 20, "first", ROOT), Piece(2, 20, 30, "second", "first")
 

@@ -47,7 +47,7 @@ def test_after_a_change_of_settings_the_last_upload_goes_on_while_it_progresses(
     ending = """
 import os
 os.environ["UNRELATED"] = "1"
-from raftkv.continuous.worker import Worker
+from raftkv.backup.upload.worker import Worker
 Worker.progress_s = property(lambda worker: time.monotonic(), lambda worker, value: None)
 uploader.FINISH_S = 0.1
 node.client.set("state", "finished")

@@ -8,10 +8,11 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from raftkv.continuous import entries, pieces
-from raftkv.continuous.catalog import Catalog
+from raftkv.backup.continuous import pieces
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.history.protocol import Place, Time
+from raftkv.backup.upload import entries
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from tests.continuous.model import Cluster, Killed
 
 

@@ -4,12 +4,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftkv.backup.archive import Backup, no_progress
-from raftkv.backup.location import LocalDirectory, no_warning
+from raftkv.backup.continuous import catalog
+from raftkv.backup.continuous.rereading import MAX_CHOICES, Pruned, choosing_again
+from raftkv.backup.full.archive import Backup, no_progress
+from raftkv.backup.restore.automatic import find_newest
+from raftkv.backup.stores.location import LocalDirectory, no_warning
 from raftkv.codec.recovery import BackupChoice, Plan, Recovery
-from raftkv.continuous import catalog
-from raftkv.continuous.automatic import find_newest
-from raftkv.continuous.rereading import MAX_CHOICES, Pruned, choosing_again
 from raftkv.errors import BackupError
 from raftkv.net.addresses import Address
 from raftkv.server.recovery.backups import read_holding

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from raftkv.backup.restore import build
+from raftkv.backup.full.unpack import build
 from raftkv.errors import BackupError, InvalidSettings, Unavailable
 from raftkv.server.backup import upkeep
 from raftkv.server.startup import empty_directory

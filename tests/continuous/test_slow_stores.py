@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from structlog.testing import capture_logs
 
-from raftkv.backup.location import LocalDirectory
+from raftkv.backup.stores.location import LocalDirectory
 from raftkv.embedded import start_deadline
 from raftkv.embedded.start_deadline import DefaultTimeout, StartDeadline
 from raftkv.errors import BackupError, Unavailable

@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 
 import raftkv
-from raftkv.backup.location import locate
+from raftkv.backup.continuous.claims import claim_above, list_claims, write_claim
+from raftkv.backup.stores.location import locate
 from raftkv.client import Client
-from raftkv.continuous.claims import claim_above, list_claims, write_claim
 from raftkv.embedded.run import PROBE_SECONDS
 from raftkv.errors import Fenced, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
 from raftkv.server.backup import fenced, upkeep

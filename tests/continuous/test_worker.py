@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.continuous import parallel
-from raftkv.continuous.branch import Branch
-from raftkv.continuous.header import Header
-from raftkv.continuous.requests import Audit, Findings, Open, Preload, Prune
-from raftkv.continuous.worker import Worker
+from raftkv.backup.continuous import parallel
+from raftkv.backup.continuous.header import Header
+from raftkv.backup.upload.branch import Branch
+from raftkv.backup.upload.requests import Audit, Findings, Open, Preload, Prune
+from raftkv.backup.upload.worker import Worker
 from raftkv.errors import BackupError
 from tests.backup.samples import PASSPHRASE
 from tests.continuous.model import Bucket, Cluster
@@ -75,7 +75,7 @@ def test_loading_the_library_may_take_longer_than_an_upload(tmp_path, monkeypatc
         loaded.set()
         return 2.0
 
-    monkeypatch.setattr("raftkv.continuous.worker.time", SimpleNamespace(monotonic=monotonic))
+    monkeypatch.setattr("raftkv.backup.upload.worker.time", SimpleNamespace(monotonic=monotonic))
     monkeypatch.setattr(Preload, "run", lambda request, session: loaded.wait(DEADLINE_SECONDS) and "loaded")
     with closing(Worker(str(tmp_path), None, 1.0, lambda: False, in_child=False)) as worker:
         assert worker.call(Preload()) == "loaded"

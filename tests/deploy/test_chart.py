@@ -8,7 +8,7 @@ import tomllib
 import pytest
 from click.testing import CliRunner
 
-from raftkv.backup import known_hosts
+from raftkv.backup.stores import known_hosts
 from raftkv_cli.main import main
 from tests.deploy.chart import ALERTS, CHART, MANIFEST, manifest, render
 

@@ -1,7 +1,5 @@
 """The settings reference is complete, and the example settings file works."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Waits for acknowledged writes, and checks that none is lost."""
 
-from __future__ import annotations
-
 from raftkv_cli.devcluster.writers import Writers
 from tests.e2e.cluster import Cluster
 

@@ -1,7 +1,5 @@
 """Drives headless Chromium through the DevTools protocol, over pipes, so that the tests need no further package."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

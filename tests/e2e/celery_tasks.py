@@ -1,7 +1,5 @@
 """Celery tasks for the tests. The worker imports this module and takes the cluster's URL from TASKS_URL."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

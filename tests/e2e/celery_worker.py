@@ -1,7 +1,5 @@
 """A Celery worker in its own process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

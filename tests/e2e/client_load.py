@@ -1,7 +1,5 @@
 """Work for the Python client in a cluster of real processes, and leader failures during it."""
 
-from __future__ import annotations
-
 import threading
 
 from tests.e2e.cluster import Cluster

@@ -4,8 +4,6 @@ A test marked `harmless` may change keys but leaves every node running. These te
 a cluster takes longer than most of them.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack

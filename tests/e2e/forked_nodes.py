@@ -4,8 +4,6 @@ It also keeps the start of an interpreter out of a test's deadlines. Each node n
 same hash seed would hide a state machine that depends on the order of a set.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
@@ -15,7 +13,7 @@ import sys
 import threading
 from pathlib import Path
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 from raftkv_cli.config.options import PREFIX
 from raftkv_cli.devcluster.processes import STOP_WITH_PARENT, NodeProcess, Nodes, NodeSpec
 

@@ -1,7 +1,5 @@
 """Queries about the state of a running node."""
 
-from __future__ import annotations
-
 import urllib.error
 import urllib.request
 

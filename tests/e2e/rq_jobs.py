@@ -1,7 +1,5 @@
 """RQ jobs for the tests. Each records its runs in a file, so that a test can count them."""
 
-from __future__ import annotations
-
 import os
 import threading
 

@@ -17,13 +17,13 @@ from pathlib import Path, PurePath
 
 from msgspec import structs
 
-from raftkv.history import archive, keeper
+from raftkv.backup.history import archive, keeper
 from raftkv.kv import script_cache, sessions
 from raftkv.kv.coordination import hash_feeds, history
 from raftkv.kv.databases import Space
 from raftkv.kv.state_machine import KvMachine
-from raftkv.lua import process
-from raftkv.router.frontend import blocked_clients
+from raftkv.node.router.frontend import blocked_clients
+from raftkv.server.lua import process
 from raftkv.server.startup import data_directory
 from raftkv.storage.state import reclaim, rocksdb, write_back
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES

@@ -1,7 +1,5 @@
 """The autopilot on real nodes: it transfers leadership, removes dead members, and can be paused."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Unmodified Django, django-redis and Flask-Caching caches work and survive a leader failure."""
 
-from __future__ import annotations
-
 import functools
 import time
 from collections.abc import Callable, Iterator

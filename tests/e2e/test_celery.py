@@ -1,7 +1,5 @@
 """An unmodified Celery worker with raftkv as broker and result backend survives a leader failure."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """The Python examples of the start page and of the guides on the client and on scripts run against a cluster."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Python client's consistency levels and read balancing on real nodes that fail."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from functools import partial

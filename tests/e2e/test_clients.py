@@ -1,7 +1,5 @@
 """Redis clients on a healthy cluster see one order of operations, whichever node they use."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """The CLI on real clusters: starting, restarting and querying them."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

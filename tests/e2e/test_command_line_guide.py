@@ -1,7 +1,5 @@
 """The console examples of the manual run against a cluster."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Embedded nodes in one cluster with standalone node processes."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The examples that run nodes, as their readers run them: several processes, of which some are killed."""
 
-from __future__ import annotations
-
 import queue
 import re
 import runpy

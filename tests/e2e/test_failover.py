@@ -1,7 +1,5 @@
 """Nodes crash, hang and shut down under load: no acknowledged write is lost, and errors arrive in time."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

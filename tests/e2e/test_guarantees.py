@@ -1,7 +1,5 @@
 """Per-connection read and write guarantees on real nodes that hang and crash."""
 
-from __future__ import annotations
-
 import signal
 import statistics
 import sys

@@ -4,8 +4,6 @@ A client of a surviving node sees only a pause. A client of the killed node lose
 writes are kept, and each unacknowledged one is applied completely or not at all.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from contextlib import suppress

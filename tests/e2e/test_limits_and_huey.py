@@ -1,7 +1,5 @@
 """Unmodified Huey and `limits`, the rate limiter behind Flask-Limiter and SlowAPI."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

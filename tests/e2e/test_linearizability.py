@@ -1,7 +1,5 @@
 """The history of a real cluster under injected faults is linearizable."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

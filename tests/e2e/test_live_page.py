@@ -1,7 +1,5 @@
 """The live page in a real browser. The screenshots stay in the directory that RAFTKV_SCREENSHOTS names."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

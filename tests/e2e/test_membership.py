@@ -1,7 +1,5 @@
 """Membership changes under load: no acknowledged write is lost, and non-members learn that they are not members."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The admin port of real nodes: the metrics follow what happens, and probes are answered before a node has joined."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

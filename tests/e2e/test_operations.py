@@ -1,7 +1,5 @@
 """Operational features: the shared secret, the HTTP pages and JSON logs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

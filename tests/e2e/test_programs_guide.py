@@ -1,7 +1,5 @@
 """The patterns of examples/redis_patterns.py run against a cluster, also while its leader is killed."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import subprocess

@@ -1,7 +1,5 @@
 """The Python clients during leader failures: no call fails, and every write is applied once."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Unmodified Redis programs can inspect the nodes and the cluster, and survive a leader failure."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

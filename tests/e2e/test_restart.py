@@ -1,7 +1,5 @@
 """Node restarts with intact, damaged and missing data, and a second start on the same directory."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from pathlib import Path

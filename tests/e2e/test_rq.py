@@ -1,7 +1,5 @@
 """Unmodified RQ: its queues, registries, results, locks and limits, and a worker that survives a leader failure."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Real nodes configured only by a settings file or by environment variables."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

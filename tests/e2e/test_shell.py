@@ -1,7 +1,5 @@
 """`raftkv shell` on a pseudo-terminal with real nodes: comparison with redis-cli, Ctrl-C, and a leader failure."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

@@ -1,7 +1,5 @@
 """redis-py transactions and locks during leader failures are atomic, durable and applied once."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Blocking pops across a leader failure, and subscriptions to messages published at another node."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

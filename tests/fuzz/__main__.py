@@ -11,8 +11,6 @@ new code in build/fuzz/found/TARGET. The exit code is 1 if an input failed.
 `--seed` and `--inputs` do without atheris. Together they give the same inputs on every run.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib.util
 import subprocess

@@ -1,7 +1,5 @@
 """Fuzzes the rules of ACL SETUSER and the check of a request. An input is a line of rules and a line with a request."""
 
-from __future__ import annotations
-
 from itertools import dropwhile
 
 from msgspec.structs import replace

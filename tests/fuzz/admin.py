@@ -1,7 +1,5 @@
 """Fuzzes the requests that `syncobj_admin` sends to the peer port. An input is a pickle, before compression."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 

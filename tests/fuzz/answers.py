@@ -1,7 +1,5 @@
 """Fuzzes the reply parser that the CLI uses to display replies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftkv.client.raw_replies import VerbatimReader

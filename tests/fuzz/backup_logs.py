@@ -5,12 +5,12 @@ from contextlib import suppress
 
 import msgspec
 
-from raftkv.backup.moved import decode_moves
+from raftkv.backup.continuous import header
+from raftkv.backup.continuous.pieces import ROOT, Content, Keys, Piece, PieceCodec, Point, framed, parse_name
+from raftkv.backup.history.spans import Record
+from raftkv.backup.stores.moved import decode_moves
 from raftkv.codec.envelope import wrap
-from raftkv.continuous import header
-from raftkv.continuous.pieces import ROOT, Content, Keys, Piece, PieceCodec, Point, framed, parse_name
 from raftkv.errors import BackupError
-from raftkv.history.spans import Record
 from raftkv.server.overrides import decode_note
 from tests.backup.samples import source_of
 from tests.fuzz.checks import bounded, expect

@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import msgspec
 
-from raftkv.backup.manifest import Manifest, decode_file, encode_body, encode_file
-from raftkv.backup.pages import decode_page, frame, unframe
+from raftkv.backup.full.manifest import Manifest, decode_file, encode_body, encode_file
+from raftkv.backup.full.pages import decode_page, frame, unframe
 from raftkv.errors import BackupError
 from tests.backup.samples import source_of
 from tests.fuzz.checks import bounded, expect

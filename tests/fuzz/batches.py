@@ -4,8 +4,6 @@ The first byte of an input selects how the rest is read: as a whole batch, as th
 sequence numbers of session batches, as reads, or as encoded replies.
 """
 
-from __future__ import annotations
-
 from raftkv.codec.resp import encode_replies as encode_resp
 from raftkv.errors import InvariantBroken, ProtocolError, StateDamaged, UnknownFormat
 from raftkv.kv.batch import Batch, SessionBatch, decode_batch, encode_batch

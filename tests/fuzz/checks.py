@@ -1,7 +1,5 @@
 """Helpers shared by the fuzz targets: splitting inputs, bounding their cost, and reading choices from them."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import tracemalloc

@@ -1,7 +1,5 @@
 """Fuzzes the DUMP format as RESTORE reads it. An input is a value; its version and checksum are appended."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING

@@ -1,7 +1,5 @@
 """Fuzzes the reader of list-append histories in EDN, and the checker behind it."""
 
-from __future__ import annotations
-
 from raftkv_cli.chaos.append.checker import check
 from raftkv_cli.chaos.append.edn import Malformed
 from raftkv_cli.chaos.append.history import Transaction, parse_transactions

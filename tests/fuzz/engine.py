@@ -3,8 +3,6 @@
 Either way, a failing input is written to a file, whose path is printed. It can then be moved into the corpus.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import time

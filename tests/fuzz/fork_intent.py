@@ -7,8 +7,8 @@ import msgspec
 
 from raftkv.codec.envelope import wrap
 from raftkv.errors import Corrupt
+from raftkv.node.repair.fork import INTENT_MAGIC, INTENT_PATH, Intent, load_intent
 from raftkv.raft.types import SnapshotMeta
-from raftkv.recovery.fork import INTENT_MAGIC, INTENT_PATH, Intent, load_intent
 from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.identity import Identity
 from tests.fuzz.checks import bounded

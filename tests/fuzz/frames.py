@@ -1,7 +1,5 @@
 """Fuzzes the decoder of peer frames."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from random import Random

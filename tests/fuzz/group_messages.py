@@ -1,7 +1,5 @@
 """Fuzzes the messages between groups, and the shard service's handling of them on both sides of a split."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.codec.group_messages import GroupMessage, decode_group_message, encode_group_message

@@ -4,8 +4,6 @@ An input is four messages: two for the acceptor and two for the dialer. The nonc
 conversation succeeds, and it is among the seeds.
 """
 
-from __future__ import annotations
-
 from raftkv.codec.frames import FrameDecoder, Payload
 from raftkv.codec.handshake import KIND_HANDSHAKE, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Handshake, Hello
 from tests.fuzz.checks import Recipe, bounded, expect, piece

@@ -5,9 +5,19 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from raftkv.backup.history.moments import parse_moment
+from raftkv.backup.history.protocol import (
+    Cursor,
+    Field,
+    Page,
+    Place,
+    PlanRewind,
+    ReadState,
+    Selection,
+    Time,
+    decode_request,
+)
 from raftkv.errors import InvalidRequest, ProtocolError, Unavailable
-from raftkv.history.moments import parse_moment
-from raftkv.history.protocol import Cursor, Field, Page, Place, PlanRewind, ReadState, Selection, Time, decode_request
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

@@ -1,7 +1,5 @@
 """Fuzzes the reading of HTTP Basic credentials on the admin port. An input is the value of the header."""
 
-from __future__ import annotations
-
 import base64
 
 from raftkv.server import http

@@ -1,8 +1,6 @@
 """Fuzzes the reader of OpenSSH's known_hosts files."""
 
-from __future__ import annotations
-
-from raftkv.backup.known_hosts import KnownHost
+from raftkv.backup.stores.known_hosts import KnownHost
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

@@ -4,8 +4,6 @@ An input is a `Recipe`. Its first byte selects corruption, which changes bytes a
 which builds files with valid checksums in order to reach the code behind those checks.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from functools import cache

@@ -4,8 +4,6 @@ Other files in the corpus are kept. They are inputs that found a bug, copied by 
 after it.
 """
 
-from __future__ import annotations
-
 from tests.fuzz.engine import CORPUS, corpus
 from tests.fuzz.targets import TARGETS
 

@@ -5,8 +5,6 @@ big- or little-endian, msgpack) and where msgpack items begin and end, so a resu
 change. Each target's `repair` fixes checksums afterwards.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable, Sequence

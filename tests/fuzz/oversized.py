@@ -3,8 +3,6 @@
 An input is a recipe for a stream of well-formed requests, whose arguments look like requests themselves.
 """
 
-from __future__ import annotations
-
 from msgspec import structs
 
 from raftkv.codec.resp import ARGUMENT_OVERHEAD_BYTES, SKIPPED, Oversized, RequestParser

@@ -1,7 +1,5 @@
 """Fuzzes the packed elements of small collections. An input is read as a stored row, and also as elements to store."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from raftkv.errors import StateDamaged

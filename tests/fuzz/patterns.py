@@ -1,7 +1,5 @@
 """Fuzzes the glob patterns of SCAN. An input is a pattern, a zero byte and a key."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from zlib import crc32
 

@@ -3,8 +3,6 @@
 An input is a batch as it would lie at offset 4096 of segment 1. `repair` fixes every checksum that its lengths lead to.
 """
 
-from __future__ import annotations
-
 import struct
 from random import Random
 

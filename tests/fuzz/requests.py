@@ -3,8 +3,6 @@
 The first byte of an input selects the limits, and the rest is what the client sends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from raftkv.codec.resp import BEFORE_AUTHENTICATION, RequestLimits, RequestParser, encode_replies, whole_requests

@@ -1,7 +1,5 @@
 """Fuzzes the importer's reader of INFO replies."""
 
-from __future__ import annotations
-
 from raftkv.admin.redis_import.free_memory import free_bytes
 from raftkv.admin.redis_import.server_info import ServerInfo
 from tests.fuzz.checks import expect

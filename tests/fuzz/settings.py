@@ -1,7 +1,5 @@
 """Fuzzes the settings file, as the CLI reads it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -9,7 +7,7 @@ import click
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
-from raftkv.text.toml import parse_toml
+from raftkv.support.text.toml import parse_toml
 from raftkv_cli.config.file import checked
 from raftkv_cli.config.options import AddressType, ContactsType, MembersType, Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main

@@ -4,8 +4,6 @@ An input is a `Recipe`. It may forge CURRENT, OFFER, PROGRESS and the files of a
 supplies peer messages.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 
@@ -23,10 +21,10 @@ from raftkv.codec.peer_messages import (
     encode_message,
 )
 from raftkv.errors import ProtocolError, RaftkvError, StorageError
+from raftkv.node.repair.startup import snapshot_meta_of
+from raftkv.node.replica.snapshot_transfer import CHUNK_BYTES, SnapshotReceiver, SnapshotSender
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId, SnapshotMeta
-from raftkv.recovery.startup import snapshot_meta_of
-from raftkv.replica.snapshot_transfer import CHUNK_BYTES, SnapshotReceiver, SnapshotSender
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.damaged import damage_reason

@@ -1,7 +1,5 @@
 """A short run of each fuzz target on its corpus, mutations and random bytes. `tests.mutants.parsers` has their mutants."""
 
-from __future__ import annotations
-
 import gc
 from random import Random
 

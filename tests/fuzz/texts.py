@@ -3,8 +3,6 @@
 The first byte of an input selects which.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 
@@ -13,7 +11,7 @@ from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
 from raftkv.server.settings import Address, NodeSettings, parse_cluster
 from raftkv.storage.identity import cluster_id
-from raftkv.text.passwords import MAX_SECRET_BYTES, read_secret
+from raftkv.support.text.passwords import MAX_SECRET_BYTES, read_secret
 from raftkv_cli.devcluster.registry import read_state
 from raftkv_cli.shell.quoting import BadQuotes, key_of, line_of, quoted, words_of
 from tests.fuzz.checks import bounded, expect

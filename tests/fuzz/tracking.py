@@ -1,7 +1,5 @@
 """Fuzzes the options of CLIENT TRACKING. Each line of an input holds the arguments of one request."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 from tests.fuzz.checks import expect

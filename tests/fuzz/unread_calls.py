@@ -9,7 +9,7 @@ from functools import cache
 from raftkv.kv.replies import Failure
 from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import ScriptAborted
-from raftkv.lua.process import LuaProcess
+from raftkv.server.lua.process import LuaProcess
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

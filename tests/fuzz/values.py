@@ -3,8 +3,6 @@
 The first byte of an input selects whether the receiver is the leader, and the rest is one encoded message.
 """
 
-from __future__ import annotations
-
 from raftkv.codec.peer_messages import (
     FileInfo,
     ForwardWrites,

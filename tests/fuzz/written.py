@@ -1,14 +1,12 @@
 """Fuzzes what people write and read: encodings, durations, sizes, command files and terminal output."""
 
-from __future__ import annotations
-
 import io
 from contextlib import suppress
 
 from raftkv.errors import InvalidRequest, InvalidSettings
-from raftkv.text.files import decode_text, plain_secret
-from raftkv.text.terminal import printable
-from raftkv.text.units import parse_duration_ms, parse_size_bytes
+from raftkv.support.text.files import decode_text, plain_secret
+from raftkv.support.text.terminal import printable
+from raftkv.support.text.units import parse_duration_ms, parse_size_bytes
 from raftkv_cli.shell.script import steps_of
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target

@@ -5,7 +5,7 @@ import threading
 from contextlib import contextmanager, suppress
 
 import raftkv
-from raftkv.polling import polling_thread
+from raftkv.support.polling import polling_thread
 from tests.game_day.machines import Finding
 from tests.waiting import DEADLINE_SECONDS
 

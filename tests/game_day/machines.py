@@ -10,7 +10,7 @@ import socket
 import tomllib
 from pathlib import Path
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 from tests.e2e.forked_nodes import Child, ForkServer
 from tests.waiting import DEADLINE_SECONDS, run_program
 

@@ -10,7 +10,7 @@ import re
 from contextlib import suppress
 from dataclasses import dataclass
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 from tests.game_day.machines import Finding
 from tests.game_day.pages import OPERATIONS, section, steps_in
 from tests.waiting import DEADLINE_SECONDS

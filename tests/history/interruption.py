@@ -5,8 +5,8 @@ from itertools import count
 
 import pytest
 
-from raftkv.admin.rewind import rewind
-from raftkv.history import changes
+from raftkv.admin.history import rewind
+from raftkv.backup.history import changes
 from tests.history.commands import run
 from tests.history.values import execute, mistake
 

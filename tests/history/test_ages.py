@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
+from raftkv.backup.history import nodes
+from raftkv.backup.history.protocol import Cursor, ListWrites, Time
 from raftkv.client.direct import DirectConnection
-from raftkv.history import nodes
-from raftkv.history.protocol import Cursor, ListWrites, Time
 from raftkv_cli.main import main
 from tests.objects.conftest import node_at
 

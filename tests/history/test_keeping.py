@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 import raftkv
+from raftkv.backup.history import archive, keeper
+from raftkv.backup.history.protocol import Cursor, Place, ReadHash
 from raftkv.client.direct import DirectConnection
 from raftkv.errors import DiskFull, InvalidRequest
-from raftkv.history import archive, keeper
-from raftkv.history.protocol import Cursor, Place, ReadHash
 from raftkv.kv.versions import MACHINE_VERSION, OLDEST_LIVE_VERSION
-from raftkv.replica.disk_space import DiskSpace
+from raftkv.node.replica.disk_space import DiskSpace
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.reclaim import Reclaimer
 from raftkv.storage.wal.wal import Wal

@@ -6,9 +6,9 @@ from itertools import count
 
 import pytest
 
-from raftkv.admin.rewind import rewind
+from raftkv.admin.history import rewind
+from raftkv.backup.history import changes
 from raftkv.client.direct import DirectConnection
-from raftkv.history import changes
 from tests.backup.restored_nodes import address
 from tests.history.commands import run, writes
 from tests.history.values import content, execute, limited_user, mistake

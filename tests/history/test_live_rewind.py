@@ -14,8 +14,8 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.admin.rewind import rewind
-from raftkv.history import changes
+from raftkv.admin.history import rewind
+from raftkv.backup.history import changes
 from raftkv.testing import Cluster
 from raftkv_cli.main import main
 from tests.history.commands import run, writes

@@ -6,9 +6,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from raftkv.backup.history.moments import localized, moment_of, parse_moment, shown, unix_time_advice
+from raftkv.backup.history.protocol import Place, Time
 from raftkv.errors import InvalidArguments
-from raftkv.history.moments import localized, moment_of, parse_moment, shown, unix_time_advice
-from raftkv.history.protocol import Place, Time
 
 NOW = datetime(2026, 7, 1, 13, 0, tzinfo=UTC)
 

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.admin.rewind.outcomes import SHOWN
+from raftkv.admin.history.outcomes import SHOWN
 from raftkv.fs import FileSystem
 from raftkv_cli.main import main
 from tests.history.commands import run, writes

@@ -6,19 +6,19 @@ from contextlib import closing
 import pytest
 from msgspec import structs
 
+from raftkv.backup.history import archive
+from raftkv.backup.history.archive import Archive, Origin, Update
+from raftkv.backup.history.names import name_of
+from raftkv.backup.history.protocol import Gap, ListWrites, Place, Selection, Time
+from raftkv.backup.history.replay import Replayer
+from raftkv.backup.history.spans import Record
 from raftkv.errors import Corrupt, InvalidRequest
-from raftkv.history import archive
-from raftkv.history.archive import Archive, Origin, Update
-from raftkv.history.names import name_of
-from raftkv.history.protocol import Gap, ListWrites, Place, Selection, Time
-from raftkv.history.replay import Replayer
-from raftkv.history.spans import Record
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.state_machine import KvMachine
+from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.raft.types import Entry, EntryKind
-from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine

@@ -10,10 +10,10 @@ import pytest
 
 import raftkv
 import raftkv.aio
-from raftkv.admin.rewind import rewind
+from raftkv.admin.history import rewind
+from raftkv.backup.history import changes
 from raftkv.errors import InvalidRequest, ReplyError
 from raftkv.fs import FileSystem
-from raftkv.history import changes
 from raftkv.objects.machine.journal import Journal
 from raftkv.testing import Cluster
 from tests.backup.restored_nodes import restored

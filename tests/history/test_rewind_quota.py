@@ -7,7 +7,7 @@ import tempfile
 
 import pytest
 
-from raftkv.admin.rewind import quota
+from raftkv.admin.history import quota
 from tests.history.commands import position, run
 from tests.history.values import mistake
 from tests.objects.conftest import eventually, node_at
@@ -53,7 +53,7 @@ def test_a_rewind_stops_short_of_the_quota_and_resumes(tmp_path, monkeypatch):
             return quota.Quota(client)
 
         with monkeypatch.context() as patch:
-            patch.setattr("raftkv.admin.rewind.plan.Quota", take_the_space)
+            patch.setattr("raftkv.admin.history.plan.Quota", take_the_space)
             patch.setattr(quota, "WAIT_S", 2)
             assert "would fill the quota" in run(node, "rewind", "--undo", wrong, "--yes", exit_code=3)
         assert node.client.set("application", "writes")

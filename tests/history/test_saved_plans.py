@@ -6,11 +6,11 @@ import tracemalloc
 import pytest
 from msgspec.structs import replace
 
-from raftkv.admin.rewind import rewind
-from raftkv.admin.rewind.fetch import Spool
-from raftkv.admin.rewind.saved import open_plan
+from raftkv.admin.history import rewind
+from raftkv.admin.history.fetch import Spool
+from raftkv.admin.history.saved import open_plan
+from raftkv.backup.history.protocol import Push
 from raftkv.errors import InvalidRequest
-from raftkv.history.protocol import Push
 from tests.backup.restored_nodes import restored
 from tests.history.commands import run
 from tests.history.interruption import JOBS, interrupted

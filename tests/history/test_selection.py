@@ -4,9 +4,9 @@ import pytest
 
 import raftkv
 import raftkv.aio
+from raftkv.backup.history.protocol import Place, Write
+from raftkv.backup.history.selection import select_keys
 from raftkv.fs import FileSystem, journal
-from raftkv.history.protocol import Place, Write
-from raftkv.history.selection import select_keys
 from raftkv.testing import Cluster
 from raftkv_cli.history.listing import WriteTable
 from tests.backup.restored_nodes import restored

@@ -12,8 +12,8 @@ from itertools import count
 import pytest
 from click.testing import CliRunner
 
-from raftkv.admin.rewind import rewind
-from raftkv.history import changes
+from raftkv.admin.history import rewind
+from raftkv.backup.history import changes
 from raftkv_cli.main import main
 from tests.history.values import content, mistake
 from tests.objects.conftest import node_at

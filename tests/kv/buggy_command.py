@@ -1,7 +1,5 @@
 """A command that fails after half of its work."""
 
-from __future__ import annotations
-
 from raftkv.kv.commands import strings
 from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply

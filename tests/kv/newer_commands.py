@@ -7,7 +7,7 @@ from raftkv.kv.command_codec import decoders_by_version
 from raftkv.kv.commands import families, table
 from raftkv.kv.commands.declaration import build_spec
 from raftkv.kv.commands.strings import Get, Set
-from raftkv.router.frontend import pipeline_batching
+from raftkv.node.router.frontend import pipeline_batching
 
 
 class NewSet(Write, frozen=True, array_like=True, gc=False, tag=9000):

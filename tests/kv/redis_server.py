@@ -1,7 +1,5 @@
 """Runs a real redis-server for comparisons: on a private Unix socket, without persistence."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -3,8 +3,6 @@
 `python -m tests.kv.replay <model|rocks> <directory>` prints the digest, and then one line per row.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from pathlib import Path

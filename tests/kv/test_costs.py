@@ -1,7 +1,5 @@
 """A command's cost is proportional to what it requests. Costs are measured in rows and bytes, never in time."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Iterator
 from typing import Any

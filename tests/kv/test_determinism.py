@@ -1,7 +1,5 @@
 """Replicas that apply the same entries reach the same state, across processes, stores, restarts and crashes."""
 
-from __future__ import annotations
-
 import math
 import os
 import random

@@ -1,7 +1,5 @@
 """The running digest, and how diverged replicas are identified."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

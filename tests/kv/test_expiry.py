@@ -1,7 +1,5 @@
 """Expiry follows only the log clock: keys become invisible immediately, and their rows are deleted in bounded steps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which writes pass when space is short."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.command import Command, Kind

@@ -3,8 +3,6 @@
 Nothing is timed: each input is so long that a quadratic algorithm would run for many minutes.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.algorithms.decimals import MAX_DECIMAL_BYTES, parse_decimal

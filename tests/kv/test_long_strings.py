@@ -1,7 +1,5 @@
 """Commands that do not need a long string of one row do not read it, and no result or cost depends on that."""
 
-from __future__ import annotations
-
 import random
 from unittest import mock
 

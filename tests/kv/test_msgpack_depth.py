@@ -1,7 +1,5 @@
 """The nesting depth of encoded writes is checked without recursion, and limited so that every replica can decode them."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given, settings

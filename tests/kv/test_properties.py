@@ -1,8 +1,6 @@
 """Property tests of the state machine against a simple model: a dictionary, a clock and a second implementation of each
 command."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import Struct

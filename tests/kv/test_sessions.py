@@ -1,7 +1,5 @@
 """Sessions: a retry is applied once and gets the same reply, nothing is applied after a gap, and the table is bounded."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Applying entries and serving reads: command results, the atomicity of an entry, and failure handling."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

@@ -2,7 +2,7 @@
 
 from functools import cache
 
-from raftkv.lua.process import LuaProcess
+from raftkv.server.lua.process import LuaProcess
 
 
 @cache

@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from raftkv.kv.scripts.interpreter import ScriptAborted
-from raftkv.lua import process as process_module
-from raftkv.lua.process import LuaProcess
+from raftkv.server.lua import process as process_module
+from raftkv.server.lua.process import LuaProcess
 from tests.lua.rig import Rig
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="seccomp is part of Linux")

@@ -8,7 +8,7 @@ from raftkv.kv import libraries
 from raftkv.kv.growth import may_grow
 from raftkv.kv.library_format import MAX_SOURCE_BYTES, encode_libraries
 from raftkv.kv.replies import OK, CommandError, Failure
-from raftkv.lua.process import LuaProcess
+from raftkv.server.lua.process import LuaProcess
 from tests.lua.inline import shared_process
 from tests.lua.libraries import COUNTER, library
 from tests.lua.rig import Rig, command

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from raftkv.codec.resp import encode_reply
 from raftkv.kv import cost_limits
 from raftkv.kv.replies import Failure
-from raftkv.lua import process
-from raftkv.lua.pipes import Pipes
-from raftkv.lua.process import LuaProcess
-from raftkv.lua.string_hash import copies_in
+from raftkv.server.lua import process
+from raftkv.server.lua.pipes import Pipes
+from raftkv.server.lua.process import LuaProcess
+from raftkv.server.lua.string_hash import copies_in
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig, command, words
 from tests.scale import scaled

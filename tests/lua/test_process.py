@@ -11,9 +11,9 @@ import pytest
 from raftkv.client.retry import REFUSALS
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.scripts.interpreter import ScriptAborted
-from raftkv.lua.process import LuaProcess
-from raftkv.polling import poll
-from raftkv.router.frontend.commands.emulation import REDIS_VERSION
+from raftkv.node.router.frontend.commands.emulation import REDIS_VERSION
+from raftkv.server.lua.process import LuaProcess
+from raftkv.support.polling import poll
 from tests.lua.inline import shared_process
 from tests.lua.rig import Rig
 from tests.processes import is_dead
@@ -162,7 +162,7 @@ def test_a_script_that_exceeds_the_entry_has_no_effect(monkeypatch):
 
 
 _BUSY_NODE = """
-from raftkv.lua.process import LuaProcess
+from raftkv.server.lua.process import LuaProcess
 class Calls:
     def call(self, request):
         print(process._child.pid, flush=True)

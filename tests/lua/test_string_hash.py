@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from lupa import lua51
 
-from raftkv.lua import string_hash
+from raftkv.server.lua import string_hash
 
 PROGRAM = """
 import sys

@@ -1,14 +1,12 @@
 """How a member's silence adds up, what resets it, and which silent members may be dialed seldom."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest
 
 from raftkv.codec.attendance import AttendanceRecord, MemberKind
 from raftkv.codec.peer_messages import AttendanceReport, Health
-from raftkv.membership.attendance import Attendance
+from raftkv.node.membership.attendance import Attendance
 from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, Member
 

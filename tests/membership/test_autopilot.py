@@ -1,7 +1,5 @@
 """When the autopilot removes a member or transfers leadership, and that it does neither too early nor repeatedly."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 
@@ -12,8 +10,8 @@ from msgspec.structs import replace
 
 from raftkv.codec.attendance import AttendanceRecord, MemberKind
 from raftkv.codec.peer_messages import Health
-from raftkv.membership.attendance import Attendance
-from raftkv.membership.autopilot import (
+from raftkv.node.membership.attendance import Attendance
+from raftkv.node.membership.autopilot import (
     RETRY_MS,
     SLOW_US,
     Autopilot,

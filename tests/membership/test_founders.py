@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.codec.peer_messages import Health
 from raftkv.errors import Busy, InvalidRequest
-from raftkv.membership.founders import check_change
+from raftkv.node.membership.founders import check_change
 from raftkv.raft.changes import Change
 from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, Member

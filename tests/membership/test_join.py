@@ -1,7 +1,5 @@
 """Which responses about its own membership a node accepts."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 from typing import Any
@@ -10,7 +8,7 @@ import pytest
 
 from raftkv.codec.peer_messages import Announce, AnnounceResponse, Verdict
 from raftkv.errors import Corrupt
-from raftkv.membership.join import (
+from raftkv.node.membership.join import (
     ANNOUNCE_INTERVAL_MS,
     ELECTABILITY_CHECK_MS,
     LEADERLESS_ANNOUNCE_MS,

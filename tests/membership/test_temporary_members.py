@@ -1,7 +1,5 @@
 """Ephemeral nodes and readers that join a simulated cluster, and then close, die or are cut off."""
 
-from __future__ import annotations
-
 import contextlib
 from unittest.mock import Mock, patch
 
@@ -10,9 +8,9 @@ from msgspec.structs import replace
 
 from raftkv.codec.attendance import MemberKind
 from raftkv.codec.peer_messages import LeaveResponse
-from raftkv.membership.autopilot import AutopilotSettings
-from raftkv.membership.join import JoinProtocol
-from raftkv.membership.leaving import LEADERLESS_TIMEOUT_MS
+from raftkv.node.membership.autopilot import AutopilotSettings
+from raftkv.node.membership.join import JoinProtocol
+from raftkv.node.membership.leaving import LEADERLESS_TIMEOUT_MS
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Member

@@ -5,8 +5,8 @@ from functools import partial
 from raftkv.kv import answer_cache
 from raftkv.kv.answer_cache import Generation
 from raftkv.kv.state_machine import KvMachine
+from raftkv.node.replica.replica import Replica
 from raftkv.objects import dictionary
-from raftkv.replica.replica import Replica
 from raftkv.server import local_reads
 from raftkv.server.local_reads import LocalReader
 from raftkv.server.server import Server

@@ -1,7 +1,5 @@
 """All mutants in one list, in the order of their rules. `python -m tests.mutants` runs them."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from pathlib import Path

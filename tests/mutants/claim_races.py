@@ -1,8 +1,8 @@
 """Mutants that ignore what another instance does around a claim."""
 
-from raftkv.admin.backups.rollback import Rollback
-from raftkv.continuous import retention
-from raftkv.continuous.takeover import Takeover
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.continuous import retention
+from raftkv.backup.restore.takeover import Takeover
 from tests.continuous import test_claim_races as races
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant

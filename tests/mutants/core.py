@@ -6,8 +6,6 @@ responses arrive before anything that they could be mistaken for. And a leader's
 conflicts with any unverified tail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Mutants of the Raft core's membership changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.candidate import _Campaign

@@ -1,7 +1,5 @@
 """The detectors of the Raft core's mutants: its own tests, its golden traces, and its randomized runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,8 @@ from contextlib import closing
 
 from msgspec import structs
 
-from raftkv.history import replay
-from raftkv.history.archive import Archive, Origin
+from raftkv.backup.history import replay
+from raftkv.backup.history.archive import Archive, Origin
 from raftkv.raft.types import EntryKind
 from tests.history import test_replay
 from tests.mutants.directories import InTempDirectory

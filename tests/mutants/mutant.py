@@ -7,8 +7,6 @@ something else is not caught.
 Every detector can also run on the unmodified product, where it must find nothing.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import re

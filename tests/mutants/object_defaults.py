@@ -1,7 +1,5 @@
 """Mutants of the rules that keep a program's mistake or an outage from giving a wrong result in its objects."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,6 +1,6 @@
 """Mutants of computing an entry before its commit."""
 
-from raftkv.replica.applier import Applier
+from raftkv.node.replica.applier import Applier
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.replica import test_precompute

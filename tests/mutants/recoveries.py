@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from raftkv.admin.recovery import decision, operation
-from raftkv.backup import restore
+from raftkv.backup.full import unpack as restore
 from raftkv.codec.operator_requests import Description
 from raftkv.codec.recovery import Seen
 from raftkv.kv.restore import highest_number

@@ -3,8 +3,6 @@
 `catalogue` imports all modules of this package, so a new module needs no entry anywhere.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Mapping
 

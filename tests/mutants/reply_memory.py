@@ -8,7 +8,7 @@ import pytest
 from raftkv.kv.deferral import EntryCapacity
 from raftkv.kv.kept_replies import KeptReplies
 from raftkv.kv.sessions import DROPPED, SessionChanges
-from raftkv.router.replicated.session import WriteSession
+from raftkv.node.router.replicated.session import WriteSession
 from tests.kv import test_reply_memory as kv
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant

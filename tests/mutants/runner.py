@@ -1,7 +1,5 @@
 """Runs mutants and their detectors in worker processes."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The simulated scenarios in which mutants are searched for, and the extra patches that some of them need."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
@@ -13,11 +11,11 @@ from raftkv.codec.peer_messages import Quarantine
 from raftkv.codec.wal_record import RECORD_HEADER_BYTES
 from raftkv.kv.batch import SessionBatch
 from raftkv.node.health import HealthReports
+from raftkv.node.repair import startup
+from raftkv.node.replica.replica import Replica
+from raftkv.node.router import connection
+from raftkv.node.router.consistency import Freshness, Level
 from raftkv.raft.types import Configuration, Member
-from raftkv.recovery import startup
-from raftkv.replica.replica import Replica
-from raftkv.router import connection
-from raftkv.router.consistency import Freshness, Level
 from raftkv.sim.checkers.divergence import DivergenceChecker
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.env.network import NetworkFaults

@@ -1,7 +1,5 @@
 """Chooses the mutants of a short run: those of changed modules, and a rotating sample of the others."""
 
-from __future__ import annotations
-
 import inspect
 import math
 import pkgutil

@@ -11,17 +11,17 @@ from unittest import mock
 from msgspec.structs import replace
 
 from raftkv.admin import bootstrap
-from raftkv.backup import restore as restoring
+from raftkv.backup.full import unpack as restoring
 from raftkv.errors import InvalidSettings
-from raftkv.membership import founders
-from raftkv.membership.join import JoinProtocol
 from raftkv.node import assembly
+from raftkv.node.membership import founders
+from raftkv.node.membership.join import JoinProtocol
+from raftkv.node.repair import old_copy
+from raftkv.node.repair.old_copy import OldCopyGuard
+from raftkv.node.router import connection
+from raftkv.node.router.consistency import Freshness, Level
 from raftkv.raft.node import Raft
 from raftkv.raft.old_copy import OldCopy
-from raftkv.recovery import old_copy
-from raftkv.recovery.old_copy import OldCopyGuard
-from raftkv.router import connection
-from raftkv.router.consistency import Freshness, Level
 from raftkv.server import peer_transport, server, topology, wiring
 from raftkv.server.backup.move import BackupMove
 from raftkv.server.backup.service import BackupService

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from raftkv.shards import resume
+from raftkv.node.shards import resume
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.shards import test_resume_plan

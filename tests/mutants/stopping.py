@@ -1,16 +1,14 @@
 """Mutants of the rules by which a stopping node closes connections."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest
 
 from raftkv.node import shutdown
-from raftkv.router.connection import Connection
-from raftkv.router.frontend import stopping
-from raftkv.router.frontend.front_end import FrontEnd
-from raftkv.router.frontend.stopping import Stopping
+from raftkv.node.router.connection import Connection
+from raftkv.node.router.frontend import stopping
+from raftkv.node.router.frontend.front_end import FrontEnd
+from raftkv.node.router.frontend.stopping import Stopping
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.node import test_shutdown

@@ -1,7 +1,5 @@
 """A short run prefers the mutants of changed modules, and stays short."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

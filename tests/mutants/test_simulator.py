@@ -3,8 +3,6 @@
 `make mutants` runs all mutants.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.mutants import scenarios

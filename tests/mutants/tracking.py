@@ -4,16 +4,16 @@ from functools import partial
 
 from raftkv.kv import access_log, state_machine
 from raftkv.kv.access_log import AccessLog
-from raftkv.router.connection import Connection
-from raftkv.router.frontend.front_end import FrontEnd
-from raftkv.router.replicated.read_execution import ReadExecutor
-from raftkv.router.tracking import feature, reads
-from raftkv.router.tracking.backlog import Backlog
-from raftkv.router.tracking.feature import Tracking
-from raftkv.router.tracking.reads import PendingReads
-from raftkv.router.tracking.tables import KeyTable, PrefixTable
-from raftkv.router.tracking.tracker import Tracker
-from raftkv.router.tracking.watchdog import Watchdog
+from raftkv.node.router.connection import Connection
+from raftkv.node.router.frontend.front_end import FrontEnd
+from raftkv.node.router.replicated.read_execution import ReadExecutor
+from raftkv.node.router.tracking import feature, reads
+from raftkv.node.router.tracking.backlog import Backlog
+from raftkv.node.router.tracking.feature import Tracking
+from raftkv.node.router.tracking.reads import PendingReads
+from raftkv.node.router.tracking.tables import KeyTable, PrefixTable
+from raftkv.node.router.tracking.tracker import Tracker
+from raftkv.node.router.tracking.watchdog import Watchdog
 from tests.mutants.mutant import Checks, Simulations
 from tests.mutants.registry import plant
 from tests.router import test_tracked_scripts as scripts

@@ -1,7 +1,5 @@
 """Connecting by host name finds the address that accepts connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

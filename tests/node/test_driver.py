@@ -1,7 +1,5 @@
 """The order of a loop iteration, and the tick timer: ticks precede events, and an idle node rarely wakes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any
@@ -17,8 +15,8 @@ from raftkv.node.commit_notifier import NOTIFY_DELAY_MS
 from raftkv.node.driver import Driver
 from raftkv.node.interfaces import NodeRuntime
 from raftkv.node.peer_events import PeerEvents
+from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.raft import Role
-from raftkv.replica.interfaces import ReplicaSettings
 
 TICK_MS = 20
 HEARTBEAT_TICKS = 5

@@ -1,7 +1,5 @@
 """When a follower applies entries."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftkv_bench.loads.lockstep import Lockstep

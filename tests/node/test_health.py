@@ -1,7 +1,5 @@
 """When a node sends its health report to a peer."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

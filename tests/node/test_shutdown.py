@@ -4,9 +4,9 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from raftkv.kv.replies import OK
+from raftkv.node.router.frontend.stopping import FINISH_MS, STOPPING
 from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, TRANSFER_AFTER_MS, GracefulShutdown
 from raftkv.raft import Role
-from raftkv.router.frontend.stopping import FINISH_MS, STOPPING
 from tests.router.harness import RouterHarness
 
 CLIENTS = range(2, 12)

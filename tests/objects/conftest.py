@@ -1,7 +1,5 @@
 """Fixtures for embedded nodes in the test process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs a program that embeds a node."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

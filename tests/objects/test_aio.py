@@ -1,7 +1,5 @@
 """Behaviour specific to the asyncio objects. The shared operations are tested through the blocking classes."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import queue

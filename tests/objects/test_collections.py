@@ -1,7 +1,5 @@
 """Replicated counters, sets, lists and queues."""
 
-from __future__ import annotations
-
 import itertools
 import queue
 from concurrent.futures import ThreadPoolExecutor

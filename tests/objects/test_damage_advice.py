@@ -5,7 +5,7 @@ from click.testing import CliRunner
 
 from raftkv.errors import Corrupt, StorageError
 from raftkv.storage.disk import OsDisk
-from raftkv.storage.recovery_rules import MISSING_LOG_CAUSES, RECOVERY_ADVICE, SOLE_NODE_ADVICE
+from raftkv.storage.repair_rules import MISSING_LOG_CAUSES, RECOVERY_ADVICE, SOLE_NODE_ADVICE
 from raftkv.storage.restore_marks import RESTORED_PATH, store_mark
 from raftkv_cli.main import main
 from tests.backup.restored_nodes import address, run

@@ -1,7 +1,5 @@
 """`ReplicatedDict` behaves like a dict and rejects what it cannot store."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections import defaultdict

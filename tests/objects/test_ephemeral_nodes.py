@@ -1,7 +1,5 @@
 """Ephemeral nodes: when a cluster of them keeps its data and when it loses it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

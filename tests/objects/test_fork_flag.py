@@ -7,9 +7,10 @@ import sys
 
 import pytest
 
-from raftkv import Unavailable, forks
+from raftkv import Unavailable
 from raftkv.objects import dictionary
 from raftkv.server.local_reads import LocalReader
+from raftkv.support import forks
 from tests.objects.driven_node import DrivenNode
 
 

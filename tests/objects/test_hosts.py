@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.interpreter import child_command, python_executable
 from raftkv.net.loopback import HOST, Ports
+from raftkv.support.interpreter import child_command, python_executable
 from tests.waiting import DEADLINE_SECONDS, run_program, wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="this Python is not on Linux")
@@ -64,7 +64,7 @@ def test_a_program_without_standard_streams_outlives_its_node(tmp_path):
 def test_the_exit_waits_for_a_daemon_thread_that_derives_a_key(tmp_path):
     program = """
 import hashlib, threading, time
-from raftkv.backup.encryption import Cipher
+from raftkv.backup.full.encryption import Cipher
 def scrypt(*arguments, **options):
     began.set()
     time.sleep(0.3)

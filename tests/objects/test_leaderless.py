@@ -1,7 +1,5 @@
 """A node that has lost its majority still answers local reads, but not with what has expired."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv import ReplicatedDict, Unavailable

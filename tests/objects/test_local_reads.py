@@ -1,7 +1,5 @@
 """Direct local reads from the state of an embedded node."""
 
-from __future__ import annotations
-
 import threading
 from types import SimpleNamespace
 from typing import Any, cast
@@ -10,7 +8,7 @@ import pytest
 
 import raftkv
 from raftkv import Node, ReplicatedDict
-from raftkv.replica.replica import Replica
+from raftkv.node.replica.replica import Replica
 from raftkv.server.local_reads import NOT_LOCAL, LocalReader
 from tests.kv.driver import Driver
 from tests.objects.conftest import MakeNode

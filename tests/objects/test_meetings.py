@@ -12,7 +12,7 @@ from raftkv import Node
 from raftkv.admin.diagnosis.checks import CHECKS
 from raftkv.admin.diagnosis.survey import Survey, missing_quorum
 from raftkv.codec.status import ClusterStatus
-from raftkv.membership.join import JoinProtocol
+from raftkv.node.membership.join import JoinProtocol
 from raftkv.server.startup import founding
 from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at

@@ -1,7 +1,5 @@
 """The package's public names, including those imported lazily."""
 
-from __future__ import annotations
-
 import pytest
 
 import raftkv

@@ -1,7 +1,5 @@
 """The embedded node: startup, startup errors and shutdown."""
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """A one-node cluster whose state is corrupt."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path
@@ -13,7 +11,7 @@ import raftkv
 from raftkv.storage.damaged import STATE_PATH, list_set_aside, mark_damaged
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY
-from raftkv_cli.commands.recovery.command import recover
+from raftkv_cli.recovery.command import recover
 from tests.objects.conftest import node_at
 
 pytestmark = pytest.mark.usefixtures("own_logging")

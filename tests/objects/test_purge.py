@@ -7,7 +7,7 @@ import pytest
 from msgspec import msgpack
 
 import raftkv
-from raftkv.admin.rewind import purge
+from raftkv.admin.history import purge
 from raftkv.objects.machine import proxy
 from raftkv.objects.machine import purge as machine_purge
 from raftkv.objects.machine.journal import Journal

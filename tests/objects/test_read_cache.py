@@ -1,7 +1,5 @@
 """An attached process answers reads from its cache, and always as the node itself would."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

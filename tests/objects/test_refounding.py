@@ -7,9 +7,9 @@ import pytest
 from structlog.testing import capture_logs
 
 import raftkv
-from raftkv.backup.archive import Backup
-from raftkv.backup.location import locate
-from raftkv.backup.restore import Target, restore
+from raftkv.backup.full.archive import Backup
+from raftkv.backup.full.unpack import Target, restore
+from raftkv.backup.stores.location import locate
 from raftkv.errors import Unavailable
 from raftkv.server.peer_transport import PeerNetwork
 from raftkv.server.startup.data_directory import WAL_SETTINGS

@@ -1,7 +1,5 @@
 """One node for several processes: who runs it, who takes over, and what callers see meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

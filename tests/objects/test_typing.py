@@ -1,7 +1,5 @@
 """The static types of the objects. `make lint` checks them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated, Any, Literal, Optional, assert_type
 

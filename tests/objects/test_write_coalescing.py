@@ -1,7 +1,5 @@
 """Write coalescing: which writes are merged, and the outcome that each caller gets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -5,8 +5,6 @@ Ready and leaves it in flight; `settle` acts as the runtime until no work is lef
 nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

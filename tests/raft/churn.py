@@ -5,8 +5,6 @@ demotes nodes, several at once. The operator is careful: no change or wiped disk
 without a majority of intact nodes. Under that condition the cluster must stay safe and recover.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

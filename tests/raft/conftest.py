@@ -1,7 +1,5 @@
 """Fixtures for this folder. `--rewrite` is declared in tests/conftest.py, which pytest always loads."""
 
-from __future__ import annotations
-
 import pytest
 
 

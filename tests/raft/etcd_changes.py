@@ -5,8 +5,6 @@ configuration takes effect when it is applied; here, when it is in the log. Here
 votes, the joint phase is always used and ends automatically, and a removed leader transfers leadership.
 """
 
-from __future__ import annotations
-
 import re
 
 from raftkv.errors import Busy, Refused

@@ -1,7 +1,5 @@
 """Translates membership changes and configurations to and from the notation of etcd's test data."""
 
-from __future__ import annotations
-
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Configuration, Member
 

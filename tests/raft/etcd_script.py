@@ -22,8 +22,6 @@ Where the translation is not literal:
   arrives.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Heartbeat rounds of a leader, and the appends that follow them."""
 
-from __future__ import annotations
-
 from raftkv.raft.messages import (
     Append,
     Heartbeat,

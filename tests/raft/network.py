@@ -10,8 +10,6 @@ durable. A self-addressed message goes straight back to `step`. The `Oracle` che
 There is no real time, no randomness and no serialization.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 An entry is written as index@term. A configuration shows only the fields that vary in the traces.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import (
     Append,

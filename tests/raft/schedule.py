@@ -10,8 +10,6 @@ state machines. A schedule injects only what the design promises to survive: at 
 most one node at a time has an uncertain log tail.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Iterable, Sequence

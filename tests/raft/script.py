@@ -16,8 +16,6 @@ tests/raft/test_traces.py --rewrite`` to write the current output into the files
 it.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The configurations that membership changes produce, also compared with etcd's test cases if they are available."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from pathlib import Path

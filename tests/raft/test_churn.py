@@ -3,8 +3,6 @@
 ``RAFTKV_STORMS=50 pytest tests/raft/test_churn.py`` runs 50 times as many schedules.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

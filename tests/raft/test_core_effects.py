@@ -3,8 +3,6 @@
 Readies are compared whole, so an extra effect fails just as a missing one does.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

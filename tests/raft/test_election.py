@@ -1,7 +1,5 @@
 """Elections: early campaigns after a broken connection, uncertain log tails, stalled disks, and no needless elections."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

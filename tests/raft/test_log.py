@@ -1,7 +1,5 @@
 """The in-memory log: term lookup, the bounded window, and the persisted index when a pending append is overwritten."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

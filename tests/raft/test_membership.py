@@ -1,7 +1,5 @@
 """Configurations take effect and roll back with their entries; incarnations; forming a cluster."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

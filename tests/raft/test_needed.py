@@ -1,7 +1,5 @@
 """A learner that is the only electable node: when it campaigns, and what it counts as leader."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftkv.raft.changes import Change, begin

@@ -4,8 +4,6 @@ This covers incarnations, degraded nodes (uncertain log tail, quarantine, stalle
 minimal regression test for each bug that `test_properties` found.
 """
 
-from __future__ import annotations
-
 import random
 from copy import deepcopy
 

@@ -1,7 +1,5 @@
 """Sections 5 and 7 of the Raft paper (extended version), with one test per claim. Each test cites its section."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The leader's progress for one peer: the three states, flow control, and indexes that never decrease."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.progress import Progress

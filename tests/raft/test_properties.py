@@ -8,8 +8,6 @@ the cluster must recover.
 ``RAFTKV_STORMS=50 pytest tests/raft/test_properties.py`` runs 50 times as many examples.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """A quarantined node: when it campaigns as a last resort, and how it behaves as leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import Busy

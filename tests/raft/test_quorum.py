@@ -1,7 +1,5 @@
 """Quorum arithmetic, checked against first principles and against etcd's test cases if they are available."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 from pathlib import Path

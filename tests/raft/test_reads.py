@@ -1,7 +1,5 @@
 """Linearizable reads: ReadIndex rounds under message loss, and the promise not to vote that a lease relies on."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftkv.raft.changes import Change

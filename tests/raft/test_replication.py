@@ -1,7 +1,5 @@
 """Replication and commitment when messages are lost or late and entries are compacted or evicted from memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.config import Config

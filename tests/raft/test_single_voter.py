@@ -1,7 +1,5 @@
 """A sole voter waits only for its own disk, however slow that is."""
 
-from __future__ import annotations
-
 from raftkv.raft.ready import Role
 from tests.raft.bare import ELECTION, bare, hears, role_of, take, ticks
 from tests.raft.network import formed

@@ -1,7 +1,5 @@
 """A slow disk is not a hung one: leaders keep their place, and elections end."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 

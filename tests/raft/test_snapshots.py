@@ -1,7 +1,5 @@
 """Snapshots: when one is sent, what it replaces and keeps, and that no peer waits for one forever."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import InvariantBroken

@@ -4,8 +4,6 @@ These are PreVote (9.6), CheckQuorum (6.2), stickiness (4.2.3), ReadIndex and le
 (3.10). Membership changes are in ``test_thesis_4.py``, and behaviour beyond the thesis is in ``test_own_rules.py``.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import NotLeader, Refused

@@ -3,8 +3,6 @@
 The core uses only joint consensus (4.3), so the claims about single-server changes (4.1) are tested on that.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import Busy, InvalidRequest, NotLeader

@@ -1,7 +1,5 @@
 """The golden traces in ``traces/``. Each is a readable scenario whose output must match exactly."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

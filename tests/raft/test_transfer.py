@@ -1,7 +1,5 @@
 """Leadership transfer: only to an eligible node, with a timeout, and without loss of safety."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import Busy, InvalidRequest

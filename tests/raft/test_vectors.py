@@ -4,8 +4,6 @@ The scripts are not part of this project. They are looked for in ``.vectors`` or
 them the tests are skipped.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.etcd_changes import ChangingReplay

@@ -10,7 +10,6 @@ from click.testing import CliRunner
 
 import raftkv
 from raftkv.errors import DirectoryInUse, InvalidRequest, InvalidSettings
-from raftkv.events import event_logger
 from raftkv.kv.shards.steps import RECOVERED
 from raftkv.raft.types import Entry, EntryKind, HardState
 from raftkv.server.recovery import replacement
@@ -19,7 +18,8 @@ from raftkv.sim.sweeps.fork import PARENT, parent_log
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import create_identity, load_identity
 from raftkv.storage.wal.wal import LogWrite, Wal, WalSettings
-from raftkv_cli.commands.recovery.command import recover
+from raftkv.support.events import event_logger
+from raftkv_cli.recovery.command import recover
 from tests.continuous.nodes import wait_for_full_backup
 from tests.objects.conftest import node_at
 

@@ -1,7 +1,5 @@
 """A test node, n1 of three, with a real WAL, state and replica on a simulated disk. The test plays the other nodes."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -11,6 +9,10 @@ from raftkv.codec.peer_messages import Health, Quarantine, SnapshotChunkRequest,
 from raftkv.errors import StorageError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine
+from raftkv.node.repair.startup import snapshot_meta_of, stored_state
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.replica.replica import Replica
+from raftkv.node.replica.snapshot_transfer import SnapshotSender
 from raftkv.raft.config import Config
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.messages import (
@@ -25,10 +27,6 @@ from raftkv.raft.messages import (
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Index, Member, SnapshotMeta
-from raftkv.recovery.startup import snapshot_meta_of, stored_state
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import Replica
-from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.identity import Identity, create_identity, identity_exists

@@ -3,8 +3,6 @@
 Background work waits until the test runs it.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -13,6 +11,9 @@ from typing import Any
 from raftkv.codec.peer_messages import Health
 from raftkv.errors import DiskFull
 from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
+from raftkv.node.repair.startup import snapshot_meta_of
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.config import Config
 from raftkv.raft.messages import Heartbeat, PreVoteResponse, VoteResponse
 from raftkv.raft.node import Raft
@@ -29,9 +30,6 @@ from raftkv.raft.types import (
     SnapshotMeta,
     Stored,
 )
-from raftkv.recovery.startup import snapshot_meta_of
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import Replica
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine, ModelStore
 from raftkv.storage.state.directory import StateDirectory

@@ -1,7 +1,5 @@
 """How much work a replica does in one loop iteration."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
@@ -10,13 +8,13 @@ from msgspec.structs import replace
 from raftkv.codec.peer_messages import EntriesResponse, Health, Omission
 from raftkv.kv.commands.generic import CountKeys
 from raftkv.kv.state_machine import ApplyPhase, KvMachine
+from raftkv.node.repair.startup import snapshot_meta_of
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.replica.replica import APPLY_BYTES, APPLY_OVERHEAD_BYTES
 from raftkv.raft.config import Config
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.messages import Append, AppendResponse, Heartbeat, HeartbeatResponse, InstallSnapshot
 from raftkv.raft.types import Entry, EntryKind, SnapshotMeta
-from raftkv.recovery.startup import snapshot_meta_of
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import APPLY_BYTES, APPLY_OVERHEAD_BYTES
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.state.directory import StateDirectory

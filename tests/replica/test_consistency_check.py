@@ -1,8 +1,6 @@
 """Which replicas are found to have diverged when digests differ."""
 
-from __future__ import annotations
-
-from raftkv.replica.consistency_check import ConsistencyChecker
+from raftkv.node.replica.consistency_check import ConsistencyChecker
 
 VOTERS = ("n1", "n2", "n3")
 

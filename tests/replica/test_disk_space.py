@@ -1,7 +1,5 @@
 """A damaged state that was kept for inspection is deleted when the node needs the space."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 
@@ -13,10 +11,10 @@ from raftkv.codec.peer_messages import Quarantine
 from raftkv.errors import Corrupt, DiskFull, LogCorrupt, StorageError
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import ApplySlices, KvMachine
+from raftkv.node.repair.startup import is_only_copy, open_corrupt_log, open_log, open_state, snapshot_meta_of
+from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.raft.messages import Append
 from raftkv.raft.types import Configuration, Entry, EntryId, EntryKind, HardState, Member, SnapshotMeta
-from raftkv.recovery.startup import is_only_copy, open_corrupt_log, open_log, open_state, snapshot_meta_of
-from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.damaged import ASIDE_PATH, NOTE_PATH, list_set_aside, mark_damaged

@@ -1,7 +1,5 @@
 """What a replica does when its state has no space."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
@@ -9,11 +7,11 @@ import pytest
 from raftkv.codec.peer_messages import Health, SnapshotOffer
 from raftkv.errors import DiskFull
 from raftkv.kv.store import Ranges, Store, Writes
+from raftkv.node.replica.disk_space import CHECKS_BEFORE_TRANSFER
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.replica.store_lifecycle import INSTALL_ATTEMPTS
 from raftkv.raft.messages import AppendResponse, SnapshotRequest, TimeoutNow
 from raftkv.raft.ready import Role
-from raftkv.replica.disk_space import CHECKS_BEFORE_TRANSFER
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.store_lifecycle import INSTALL_ATTEMPTS
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from raftkv.storage.state.directory import StateDirectory

@@ -1,17 +1,15 @@
 """An idle node checks its disk and reports its health less often."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
 
 from raftkv.codec.peer_messages import Health
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.replica.replica import IDLE_CHECK_MS
 from raftkv.raft.messages import Append
 from raftkv.raft.types import Entry, EntryKind
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.replica import IDLE_CHECK_MS
 from tests.replica.single_replica import SingleReplica
 
 SETTINGS = ReplicaSettings()

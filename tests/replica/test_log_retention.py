@@ -1,15 +1,13 @@
 """A lagging node catches up under write load with a single snapshot, followed by the log."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import SnapshotDone, SnapshotOffer
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
+from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.raft.config import Config
 from raftkv.raft.messages import Append, AppendRejected, AppendResponse, HeartbeatResponse
 from raftkv.raft.types import Index
-from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.store import ModelStore
 from tests.replica.single_replica import SingleReplica, noops
 

@@ -1,12 +1,10 @@
 """The match indexes that WAIT counts never exceed what the other nodes have reported."""
 
-from __future__ import annotations
-
 from raftkv.codec.peer_messages import Health, MatchIndexRequest, MatchIndexResponse
+from raftkv.node.replica.match_index import MatchIndexExchange
 from raftkv.raft.changes import Change
 from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import Member
-from raftkv.replica.match_index import MatchIndexExchange
 from tests.replica.single_replica import SingleReplica, noops
 
 

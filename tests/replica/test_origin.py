@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from raftkv.errors import DiskFull
 from raftkv.kv.state_machine import KvMachine
+from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import Configuration, Member
-from raftkv.recovery.startup import snapshot_meta_of
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.disk import replace_file

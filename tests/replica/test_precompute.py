@@ -1,7 +1,5 @@
 """An entry is computed while it waits for its commit, and leaves no trace unless it is committed."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from unittest import mock

@@ -1,7 +1,5 @@
 """A node with a diverged state serves nothing from it, even after a restart, until it has installed a snapshot."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from types import SimpleNamespace
@@ -13,13 +11,13 @@ from raftkv.codec.peer_messages import Quarantine
 from raftkv.errors import DiskFull, StorageError
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import Failure, Reply
+from raftkv.node.replica.interfaces import ReplicaSettings, Runtime
+from raftkv.node.replica.quarantine import PAUSE_TICKS, QuarantineMarker
+from raftkv.node.replica.replica import Replica
+from raftkv.node.replica.snapshot_transfer import SnapshotSender
 from raftkv.raft.eligibility import LAST_RESORT_TIMEOUTS
 from raftkv.raft.messages import InstallSnapshot, SnapshotRequest
 from raftkv.raft.ready import Role
-from raftkv.replica.interfaces import ReplicaSettings, Runtime
-from raftkv.replica.quarantine import PAUSE_TICKS, QuarantineMarker
-from raftkv.replica.replica import Replica
-from raftkv.replica.snapshot_transfer import SnapshotSender
 from raftkv.sim.env.disk import SimDisk
 from tests.replica.single_node import Node
 

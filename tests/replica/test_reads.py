@@ -1,7 +1,5 @@
 """What a replica does with reads that fail."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -6,10 +6,10 @@ from itertools import count
 import pytest
 
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
+from raftkv.node.repair.startup import snapshot_meta_of
+from raftkv.node.replica.compaction import REPLAY_SECONDS
 from raftkv.raft.messages import Append
 from raftkv.raft.types import Entry, EntryKind
-from raftkv.recovery.startup import snapshot_meta_of
-from raftkv.replica.compaction import REPLAY_SECONDS
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.state.directory import StateDirectory

@@ -1,12 +1,12 @@
 """A large payload that is slow to arrive is not sent again. One that was lost is."""
 
 from raftkv.codec.peer_messages import EntriesResponse, SnapshotChunk
+from raftkv.node.repair.log_repair import LOST_MS, Ending
+from raftkv.node.replica.snapshot_transfer import ASK_AGAIN_MS
 from raftkv.raft.messages import AppendResponse
-from raftkv.recovery.log_repair import LOST_MS, Ending
-from raftkv.replica.snapshot_transfer import ASK_AGAIN_MS
 from tests.raft.bare import hears, leading, settle
 from tests.raft.heartbeats import answered_heartbeat, appends
-from tests.recovery.repairing_nodes import FOUR, TICK_MS, Party
+from tests.repair.repairing_nodes import FOUR, TICK_MS, Party
 from tests.replica.transfer_pair import Pair
 from tests.router.harness import RouterHarness
 

@@ -1,7 +1,5 @@
 """What the router learns when a snapshot is installed under later entries, and in which order."""
 
-from __future__ import annotations
-
 import random
 from typing import Any, cast
 
@@ -9,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.kv.batch import ScriptMessage
+from raftkv.node.replica.applier import Applier
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.messages import Append
-from raftkv.replica.applier import Applier
-from raftkv.replica.replica import Replica
 from raftkv.sim.env.disk import SimDisk
 from tests.replica.single_node import ENTRIES, Node
 

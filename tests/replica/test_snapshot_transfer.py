@@ -1,7 +1,5 @@
 """A snapshot transfer is complete and verified, and does not resend what has arrived."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
@@ -9,9 +7,7 @@ import pytest
 from raftkv.codec.peer_messages import SnapshotChunk, SnapshotChunkRequest, SnapshotDone, SnapshotOffer
 from raftkv.errors import DiskFull, StorageError
 from raftkv.kv.state_machine import KvMachine
-from raftkv.raft.messages import InstallSnapshot
-from raftkv.raft.types import Configuration, Entry, EntryKind, SnapshotMeta
-from raftkv.replica.snapshot_transfer import (
+from raftkv.node.replica.snapshot_transfer import (
     ASK_AGAIN_MS,
     BACKOFF_MS,
     CHUNK_BYTES,
@@ -21,6 +17,8 @@ from raftkv.replica.snapshot_transfer import (
     SnapshotReceiver,
     SnapshotSender,
 )
+from raftkv.raft.messages import InstallSnapshot
+from raftkv.raft.types import Configuration, Entry, EntryKind, SnapshotMeta
 from raftkv.sim.env.disk import SimDisk
 from tests.replica.single_replica import SingleReplica
 from tests.replica.transfer_pair import RATE, Pair, _now

@@ -1,16 +1,14 @@
 """What a replica accepts as its disk or its quota runs out, and what it frees."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import FileInfo, Health
 from raftkv.errors import DiskFull, Unavailable
 from raftkv.kv.growth import GrowthLimit
+from raftkv.node.replica.disk_space import DISK_FULL, FOLLOWERS_FULL, HEADROOM_BYTES
+from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.raft.messages import AppendResponse
 from raftkv.raft.types import SnapshotMeta
-from raftkv.replica.disk_space import DISK_FULL, FOLLOWERS_FULL, HEADROOM_BYTES
-from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.env.store import ModelStore
 from tests.replica.single_replica import SingleReplica, noops
 

@@ -1,7 +1,5 @@
 """A follower with a full disk comes back once the data is deleted, in a simulated cluster."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -10,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.codec.peer_messages import FileInfo, Health, SnapshotDone, SnapshotOffer
+from raftkv.node.repair.startup import snapshot_meta_of
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.replica.state_drop import DROPPED, StateDrop
+from raftkv.node.replica.store_lifecycle import StorePhase
 from raftkv.raft.messages import Append, AppendResponse, InstallSnapshot, SnapshotRequest
 from raftkv.raft.types import Entry, EntryKind, SnapshotMeta
-from raftkv.recovery.startup import snapshot_meta_of
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.replica.state_drop import DROPPED, StateDrop
-from raftkv.replica.store_lifecycle import StorePhase
 from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine, ModelStore

@@ -1,20 +1,18 @@
 """A leader and a follower that transfer a snapshot."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable
 
 from raftkv.codec.peer_messages import SnapshotChunk, SnapshotChunkRequest, SnapshotDone, SnapshotOffer
 from raftkv.kv.state_machine import KvMachine
-from raftkv.raft.messages import InstallSnapshot
-from raftkv.raft.types import Configuration, SnapshotMeta
-from raftkv.recovery.startup import snapshot_meta_of
-from raftkv.replica.snapshot_transfer import (
+from raftkv.node.repair.startup import snapshot_meta_of
+from raftkv.node.replica.snapshot_transfer import (
     SnapshotReceiver,
     SnapshotSender,
 )
+from raftkv.raft.messages import InstallSnapshot
+from raftkv.raft.types import Configuration, SnapshotMeta
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.state.directory import StateDirectory

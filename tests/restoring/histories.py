@@ -6,21 +6,21 @@ from unittest.mock import MagicMock, patch
 
 from msgspec.structs import replace
 
-from raftkv.admin.backups import export
-from raftkv.admin.backups.rollback import Rollback
+from raftkv.admin.backup import export
+from raftkv.admin.backup.rollback import Rollback
 from raftkv.admin.transfer.snapshot import records_of
-from raftkv.continuous import replay as replaying
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.selection import select
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.restore import replay as replaying
+from raftkv.backup.restore.source import select
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.encoding import FOUNDING_ROW
 from raftkv.kv.restore import begin_restored_state
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember
+from raftkv.node.shards.resume import GroupState, plan_resume
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration
-from raftkv.shards.resume import GroupState, plan_resume
-from raftkv.slots import HOME, HOME_SLOT, SLOTS, routing_slot
+from raftkv.support.slots import HOME, HOME_SLOT, SLOTS, routing_slot
 from tests.continuous.model import Bucket, Cluster
 from tests.kv.driver import Driver, empty_store, rows_of
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from raftkv.admin.backups.listing import list_backups
-from raftkv.admin.backups.rollback import Rollback
-from raftkv.backup.location import no_warning
-from raftkv.continuous.automatic import find_newest
+from raftkv.admin.backup.listing import list_backups
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.history.protocol import Time
+from raftkv.backup.restore.automatic import find_newest
+from raftkv.backup.stores.location import no_warning
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Time
 from tests.continuous.model import Claimant, Cluster, heir_of
 from tests.kv.driver import empty_store
 

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from raftkv.backup.location import locate
-from raftkv.backup.retention import BackupSet, name_of
+from raftkv.backup.full.retention import BackupSet, name_of
+from raftkv.backup.stores.location import locate
 from tests.backup.restored_nodes import address, run
 from tests.backup.samples import CLUSTER_ID, PASSPHRASE, backed_up, filled, pages_of, source_of
 from tests.continuous.nodes import wait_for_backup

@@ -2,11 +2,11 @@
 
 import pytest
 
-from raftkv.backup.location import no_warning
-from raftkv.continuous.automatic import find_newest
+from raftkv.backup.history.protocol import Place, Time
+from raftkv.backup.restore.automatic import find_newest
+from raftkv.backup.stores.location import no_warning
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from tests.restoring.histories import History, stores_in_memory
 
 pytestmark = pytest.mark.long

@@ -5,12 +5,12 @@ import shlex
 
 import pytest
 
-from raftkv.admin.backups.listing import list_backups
-from raftkv.admin.backups.periods import restorable_periods
-from raftkv.admin.backups.rollback import Rollback
-from raftkv.continuous.catalog import Catalog
+from raftkv.admin.backup.listing import list_backups
+from raftkv.admin.backup.periods import restorable_periods
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.history.protocol import Place, Time
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from tests.backup.restored_nodes import run
 from tests.backup.samples import PASSPHRASE, backed_up, filled
 from tests.continuous.model import Cluster, heir_of

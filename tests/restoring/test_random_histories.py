@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 import pytest
 
-from raftkv.admin.backups.listing import list_backups
+from raftkv.admin.backup.listing import list_backups
+from raftkv.backup.history.protocol import Time
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Time
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from tests.restoring.histories import History, stores_in_memory
 
 

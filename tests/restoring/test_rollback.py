@@ -4,14 +4,14 @@ from contextlib import ExitStack
 
 import pytest
 
-from raftkv.admin.backups.rollback import Rollback
-from raftkv.backup.location import no_warning
-from raftkv.continuous.automatic import check_single_node, find_newest
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.header import log_name
-from raftkv.continuous.retention import prune_ancestors
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.header import log_name
+from raftkv.backup.continuous.retention import prune_ancestors
+from raftkv.backup.history.protocol import Place, Time
+from raftkv.backup.restore.automatic import check_single_node, find_newest
+from raftkv.backup.stores.location import no_warning
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Member
 from tests.backup import real_stores

@@ -1,7 +1,5 @@
 """A leader with several clients, for the tests of blocking commands."""
 
-from __future__ import annotations
-
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import OK, Named, Reply

@@ -1,7 +1,7 @@
 """A router under `emulate_redis`. Connection 1 tracks keys, and connection 2 writes."""
 
 from raftkv.kv.replies import OK, Pushes
-from raftkv.router.interfaces import NodeFacts
+from raftkv.node.router.interfaces import NodeFacts
 from tests.router.harness import RouterHarness
 
 ALL = ("invalidate", None)

@@ -4,8 +4,6 @@ It uses three kinds of counters: one per write (applied at most once, and never 
 connection (order), and one shared by all (linearizability).
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable

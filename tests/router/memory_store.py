@@ -1,7 +1,5 @@
 """An in-memory store for the state machines of these tests. It is atomic, not durable, and never fails."""
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs the steps of several clients against the router and a real Redis, and compares the replies."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import socket

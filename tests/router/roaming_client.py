@@ -4,8 +4,6 @@ It increments its own counter. Each reply must equal the command's sequence numb
 command was sent. The final value must be the last reply, or one more if an outcome is unknown.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

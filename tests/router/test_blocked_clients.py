@@ -1,7 +1,5 @@
 """Blocking pops, in virtual time: parking, wake-ups, and how a wait ends."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 
@@ -10,10 +8,10 @@ from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.sessions import GAP, NO_SESSION
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply, Simple
-from raftkv.router.frontend.blocked_clients import UNBLOCKED
-from raftkv.router.frontend.stopping import STOPPING
-from raftkv.router.overload.control import OVERLOADED
-from raftkv.router.replicated.requests import REBUILDING
+from raftkv.node.router.frontend.blocked_clients import UNBLOCKED
+from raftkv.node.router.frontend.stopping import STOPPING
+from raftkv.node.router.overload.control import OVERLOADED
+from raftkv.node.router.replicated.requests import REBUILDING
 from tests.router.blocking_node import OTHER_SESSION, Node, added, in_session, numbered
 
 WRONG_TYPE = Failure("WRONGTYPE", "Operation against a key holding the wrong kind of value")

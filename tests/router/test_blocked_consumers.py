@@ -1,7 +1,5 @@
 """Blocked XREADGROUP: one queue per consumer group, one attempt at a time, and how a wait ends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
@@ -9,7 +7,7 @@ import pytest
 from raftkv.kv import cost_limits
 from raftkv.kv.commands.consumer_groups import AwaitGroup
 from raftkv.kv.replies import Failure, Named, Reply
-from raftkv.router.frontend.blocked_clients import BlockedClients
+from raftkv.node.router.frontend.blocked_clients import BlockedClients
 from tests.router.blocking_node import Node, in_session, numbered
 
 GONE = Failure("UNBLOCKED", "the stream key no longer exists")

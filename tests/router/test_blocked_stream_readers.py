@@ -1,12 +1,10 @@
 """Blocked XREAD bypasses the log when the client accepts local reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import Unavailable
 from raftkv.kv.replies import Failure, Named
-from raftkv.router.replicated import read_execution
+from raftkv.node.router.replicated import read_execution
 from tests.router.blocking_node import Node, added
 
 

@@ -1,7 +1,5 @@
 """Under random faults, clients get correct replies in order, and every request is eventually answered."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

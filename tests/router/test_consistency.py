@@ -1,14 +1,12 @@
 """The levels of RAFTKV.READ and RAFTKV.ACK."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Reply
 from raftkv.kv.state_machine import KvMachine
-from raftkv.router.replicated import ack_levels
+from raftkv.node.router.replicated import ack_levels
 from tests.router.harness import RouterHarness
 from tests.router.memory_store import MemoryRows
 

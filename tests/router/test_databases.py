@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.kv.replies import NO_ARRAY, OK
-from raftkv.router.overload.control import placeholder_for
+from raftkv.node.router.overload.control import placeholder_for
 from tests.router.blocking_node import Node
 from tests.router.harness import RouterHarness
 from tests.router.redis_comparison import compare

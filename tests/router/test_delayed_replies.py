@@ -1,7 +1,5 @@
 """WAIT counts the nodes that have a write. DEBUG SLEEP delays only its own connection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
@@ -9,8 +7,8 @@ import pytest
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.replies import OK, Failure, Simple
-from raftkv.router.connection import Connection
-from raftkv.router.frontend.delayed_replies import DelayedReplies
+from raftkv.node.router.connection import Connection
+from raftkv.node.router.frontend.delayed_replies import DelayedReplies
 from tests.router.commands.client_list import listed
 from tests.router.harness import WALL_MS, RouterHarness
 

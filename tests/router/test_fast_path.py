@@ -1,7 +1,5 @@
 """The router's fast path is indistinguishable from the general path."""
 
-from __future__ import annotations
-
 import gc
 import random
 from collections.abc import Callable
@@ -11,9 +9,9 @@ import pytest
 from raftkv.errors import Unavailable
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.connection import Connection
-from raftkv.router.frontend.fast_path import FastPath
-from raftkv.router.frontend.issuer import OVERLOADED
+from raftkv.node.router.connection import Connection
+from raftkv.node.router.frontend.fast_path import FastPath
+from raftkv.node.router.frontend.issuer import OVERLOADED
 from tests.router.harness import RouterHarness
 from tests.scale import scaled
 
@@ -185,7 +183,7 @@ def test_both_paths_look_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients are answered the same, in the same order and at the same time, and the same is counted, held and written to the log, if every
     request goes the long way."""
     for module in ("frontend.front_end", "overload.loop_budget"):  # only the general path limits slow commands
-        monkeypatch.setattr(f"raftkv.router.{module}.SLOW_COMMANDS_PER_ITERATION", 1 << 30)
+        monkeypatch.setattr(f"raftkv.node.router.{module}.SLOW_COMMANDS_PER_ITERATION", 1 << 30)
     short = [Run(seed).go() for seed in range(SEEDS)]
     monkeypatch.setattr(FastPath, "dispatch", lambda self, asked, now_ms: asked)
     for seed, found in enumerate(short):

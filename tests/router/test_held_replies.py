@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Simple
-from raftkv.router.backup.held_replies import HELD_BYTES_PER_CLIENT
-from raftkv.router.replicated.abandoned_scripts import RESENT
+from raftkv.node.router.backup.held_replies import HELD_BYTES_PER_CLIENT
+from raftkv.node.router.replicated.abandoned_scripts import RESENT
 from raftkv.sim.env.interpreter import TAKE, ScriptedInterpreter
 from tests.lua.scripting_leader import ADD_ONE
 from tests.router.fake_backup import FakeBackup

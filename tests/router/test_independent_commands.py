@@ -1,7 +1,7 @@
 """PING, ECHO and SELECT do not wait for the reads and writes in flight. Only their replies do."""
 
 from raftkv.kv.replies import OK, Simple
-from raftkv.router.overload.limits import COMMAND_COST
+from raftkv.node.router.overload.limits import COMMAND_COST
 from tests.router.harness import RouterHarness
 
 

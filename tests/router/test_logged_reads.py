@@ -11,9 +11,9 @@ from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.state_machine import KvMachine
-from raftkv.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, PEAK_MS, READ_ELEMENTS
-from raftkv.router.ordering import ENTRY_BYTES
-from raftkv.router.overload.limits import BACKGROUND_READS
+from raftkv.node.router.frontend.reads_between import LOOKAHEAD, PAUSE_MS, PEAK_MS, READ_ELEMENTS
+from raftkv.node.router.ordering import ENTRY_BYTES
+from raftkv.node.router.overload.limits import BACKGROUND_READS
 from tests.lua.inline import TimedLua, run_scripts_inline
 from tests.router.harness import RouterHarness
 

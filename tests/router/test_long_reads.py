@@ -1,7 +1,5 @@
 """Reads that visit many elements move to another thread, and replies keep their order."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.commands.hashes import GetAllFields
@@ -9,7 +7,7 @@ from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS
 from raftkv.kv.replies import Reply
 from raftkv.kv.state_machine import VISIT_BYTES
 from raftkv.kv.versions.rules import Rules
-from raftkv.router.replicated import read_execution
+from raftkv.node.router.replicated import read_execution
 from tests.router.harness import RouterHarness
 
 FIELDS = [b"%d" % number for number in range(MAX_INLINE_ELEMENTS + 1)]

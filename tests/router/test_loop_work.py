@@ -6,8 +6,8 @@ import pytest
 
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.replies import OK
-from raftkv.router.frontend import front_end
-from raftkv.router.users.long_checks import MAX_INLINE_STEPS
+from raftkv.node.router.frontend import front_end
+from raftkv.node.router.users.long_checks import MAX_INLINE_STEPS
 from tests.lua.rig import words
 from tests.lua.scripting_leader import leader, settle
 

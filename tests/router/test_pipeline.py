@@ -1,7 +1,5 @@
 """The order of the commands of a connection, and of their replies."""
 
-from __future__ import annotations
-
 from raftkv.errors import Busy
 from raftkv.kv.replies import OK, Failure, Simple
 from tests.router.harness import RouterHarness

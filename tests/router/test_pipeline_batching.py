@@ -1,7 +1,5 @@
 """Which requests of a pipeline are dispatched together."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind
@@ -9,11 +7,11 @@ from raftkv.kv.commands.strings import Get, RewrittenBytes
 from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.cost_limits import LONG_BYTES, MAX_ANSWERED_BYTES
 from raftkv.kv.replies import OK, Simple
-from raftkv.router.frontend.pipeline_batching import REWRITTEN_BYTES, collect_run
-from raftkv.router.frontend.reads_between import MAX_READS_BETWEEN_WRITES, POINT_READS
-from raftkv.router.long_requests import LongRequest
-from raftkv.router.overload.limits import INITIAL_WRITES
-from raftkv.router.overload.reply_window import ReplyWindow
+from raftkv.node.router.frontend.pipeline_batching import REWRITTEN_BYTES, collect_run
+from raftkv.node.router.frontend.reads_between import MAX_READS_BETWEEN_WRITES, POINT_READS
+from raftkv.node.router.long_requests import LongRequest
+from raftkv.node.router.overload.limits import INITIAL_WRITES
+from raftkv.node.router.overload.reply_window import ReplyWindow
 from tests.router.harness import RouterHarness
 
 SESSION = "5e" * 16

@@ -1,7 +1,5 @@
 """Linearizable reads at the leader and at other nodes, local reads, slow reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import ReadIndexRequest, ReadIndexResponse, ReadsRefused
@@ -11,8 +9,8 @@ from raftkv.kv.commands.table import parse_request
 from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS
 from raftkv.kv.replies import OK, Failure, Reply
 from raftkv.kv.state_machine import KvMachine
+from raftkv.node.router.replicated import read_execution
 from raftkv.raft.ready import Role
-from raftkv.router.replicated import read_execution
 from tests.router.harness import WALL_MS, RouterHarness
 from tests.router.memory_store import MemoryRows
 

@@ -4,9 +4,9 @@ import pytest
 
 from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.frontend import fast_path, pipeline, pipeline_batching, transactions
-from raftkv.router.frontend.commands.dispatch import LocalCommands
-from raftkv.router.frontend.local_dispatch import REQUEST_FAILED
+from raftkv.node.router.frontend import fast_path, pipeline, pipeline_batching, transactions
+from raftkv.node.router.frontend.commands.dispatch import LocalCommands
+from raftkv.node.router.frontend.local_dispatch import REQUEST_FAILED
 from tests.router.harness import RouterHarness
 
 ONCE = [b"RAFTKV.ONCE", b"0" * 32, b"1", b"0"]

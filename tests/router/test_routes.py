@@ -2,9 +2,9 @@
 
 import pytest
 
-from raftkv.router.frontend.pipeline import PipelineDispatcher
-from raftkv.router.frontend.routes import Route, Routes
-from raftkv.router.ordering import Wait
+from raftkv.node.router.frontend.pipeline import PipelineDispatcher
+from raftkv.node.router.frontend.routes import Route, Routes
+from raftkv.node.router.ordering import Wait
 from tests.router.harness import RouterHarness
 
 

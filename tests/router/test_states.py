@@ -1,12 +1,10 @@
 """Connection modes (transaction, subscribed, blocked), and the commands that report, end or conflict with them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.replies import MUTED, NO_ARRAY, OK, Failure, Pushes, Simple, Verbatim
-from raftkv.router.frontend.blocked_clients import UNBLOCKED
-from raftkv.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED
+from raftkv.node.router.frontend.blocked_clients import UNBLOCKED
+from raftkv.node.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED
 from tests.router.blocking_node import Node
 from tests.router.commands.client_list import listed
 from tests.router.harness import RouterHarness

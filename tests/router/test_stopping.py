@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.kv.replies import OK, Simple
-from raftkv.router.frontend.stopping import FINISH_MS, STOPPING, WRITE_BUFFER_BYTES
+from raftkv.node.router.frontend.stopping import FINISH_MS, STOPPING, WRITE_BUFFER_BYTES
 from tests.router.access.users import Users
 from tests.router.harness import RouterHarness
 

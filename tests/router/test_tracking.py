@@ -5,7 +5,7 @@ from itertools import chain
 import pytest
 
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.tracking import commands
+from raftkv.node.router.tracking import commands
 from tests.router.caching_node import ALL, Caching, changed, names_in, script
 from tests.router.harness import RouterHarness
 

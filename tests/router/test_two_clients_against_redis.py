@@ -3,8 +3,6 @@
 The tests ask the server which clients are blocked, and never sleep. Skipped if redis-server is not installed.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.resp import encode_replies

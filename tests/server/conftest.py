@@ -1,7 +1,5 @@
 """Fixtures for the socket tests: each kind of event loop, with a deadline."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib.util
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """Sample pages for the HTTP server, and a minimal client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A list of events that a test can wait on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

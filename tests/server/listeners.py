@@ -1,12 +1,10 @@
 """Client listeners on sockets or on a recording transport, and requests for them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from raftkv.codec.resp_chunked import CHUNK_VALUES
 from raftkv.kv.replies import Reply
-from raftkv.router.interfaces import RouterSettings
+from raftkv.node.router.interfaces import RouterSettings
 from raftkv.server.client_connection import (
     ClientConnection,
 )

@@ -1,7 +1,5 @@
 """Doubles for the peer port's tests: nodes that record their events, scripted peers, and a breakable link."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

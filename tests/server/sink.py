@@ -1,17 +1,15 @@
 """A stand-in for the router in tests of the client port."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raftkv.kv.replies import Reply
-from raftkv.router.connection import Connection
-from raftkv.router.interfaces import RouterSettings, SingleRequest
-from raftkv.router.overload.control import OverloadControl
-from raftkv.router.overload.departures import ClientSocket
-from raftkv.router.overload.reply_budget import ReplyBudget
-from raftkv.router.overload.reply_window import ReplyWindow
-from raftkv.router.transaction_state import ClientTransaction, TransactionTotals
+from raftkv.node.router.connection import Connection
+from raftkv.node.router.interfaces import RouterSettings, SingleRequest
+from raftkv.node.router.overload.control import OverloadControl
+from raftkv.node.router.overload.departures import ClientSocket
+from raftkv.node.router.overload.reply_budget import ReplyBudget
+from raftkv.node.router.overload.reply_window import ReplyWindow
+from raftkv.node.router.transaction_state import ClientTransaction, TransactionTotals
 from raftkv.server.client_listener import ClientServer
 from tests.server.journal import Journal
 

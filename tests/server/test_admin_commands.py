@@ -1,7 +1,5 @@
 """How the leader translates an operator's membership commands into changes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

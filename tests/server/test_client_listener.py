@@ -1,7 +1,5 @@
 """The client port: order, input and output limits, and how connections end."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct
@@ -11,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.kv.replies import OK, Pushes
-from raftkv.router.overload.limits import CONNECTION_BYTES, MAX_SHARE
+from raftkv.node.router.overload.limits import CONNECTION_BYTES, MAX_SHARE
 from raftkv.server import client_listener
 from raftkv.server.client_connection import (
     AUTHENTICATION_SECONDS,

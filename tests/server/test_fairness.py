@@ -1,14 +1,12 @@
 """Clients with long pipelines or values do not starve clients with single requests."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 
 import pytest
 
 from raftkv.codec.resp import SKIPPED
-from raftkv.router.overload.limits import (
+from raftkv.node.router.overload.limits import (
     GUARANTEED_REQUESTS,
     INPUT_BYTES_PER_ITERATION,
     REQUESTS_PER_ITERATION,

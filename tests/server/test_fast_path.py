@@ -1,7 +1,5 @@
 """The server's fast path for single requests keeps the guarantees of the general path."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

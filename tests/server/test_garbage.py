@@ -3,8 +3,6 @@
 The inputs come from the fuzz corpora, both unchanged and mutated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,9 +1,9 @@
 """The samples behind the live page's charts."""
 
-from raftkv.histogram import Histogram
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.stats import CommandStatistics
+from raftkv.node.router.stats import CommandStatistics
 from raftkv.server.monitoring.history import History, Sample
+from raftkv.support.histogram import Histogram
 
 
 def test_a_sample_covers_only_its_own_interval():

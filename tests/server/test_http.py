@@ -1,7 +1,5 @@
 """The admin port: its pages, and the limits on what an unauthenticated client can send."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -6,9 +6,9 @@ import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.replies import OK
-from raftkv.router.consistency import Ack, Safety
-from raftkv.router.frontend.stopping import STOPPING
-from raftkv.router.overload.limits import IDLE_SWEEPS
+from raftkv.node.router.consistency import Ack, Safety
+from raftkv.node.router.frontend.stopping import STOPPING
+from raftkv.node.router.overload.limits import IDLE_SWEEPS
 from raftkv.server.client_connection import INPUT_LIMIT_REACHED
 from tests.server.listeners import attach, make, request
 from tests.server.sink import Sink

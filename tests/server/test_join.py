@@ -1,7 +1,5 @@
 """A node joins the cluster that its settings name, not another one that answers at a wrong address."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from pathlib import Path

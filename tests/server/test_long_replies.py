@@ -1,7 +1,5 @@
 """Long replies are encoded in chunks, delay no other client, and are complete when the connection ends."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

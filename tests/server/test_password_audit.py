@@ -12,7 +12,7 @@ from raftkv.kv.acl.users import password_hash
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.replies import CommandError
 from raftkv.net.loopback import HOST, Ports
-from raftkv.router.users.commands import parse_change
+from raftkv.node.router.users.commands import parse_change
 from raftkv_cli.polling import wait_until
 
 MALFORMED = """

@@ -1,7 +1,5 @@
 """The peer port: authentication, message order, detection of broken connections, and limits."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

@@ -1,7 +1,5 @@
 """When a node says that it can serve clients."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

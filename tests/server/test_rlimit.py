@@ -1,7 +1,5 @@
 """Client connections are limited so that the node keeps enough file descriptors for itself."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The event loop runtime runs nothing after a failure or a halt, and survives the errors of foreign code."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

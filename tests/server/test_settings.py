@@ -1,15 +1,13 @@
 """Invalid settings are refused before anything is opened, with a message that names the setting and the fix."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftkv.errors import InvalidSettings
+from raftkv.node.router.interfaces import RouterSettings
 from raftkv.raft.config import Config
-from raftkv.router.interfaces import RouterSettings
 from raftkv.server.client_listener import ClientServer
 from raftkv.server.settings import TICK_MS, Address, Limits, NodeSettings, Tuning, parse_cluster, user_fields
 

@@ -1,7 +1,5 @@
 """A stopped server leaves no task behind that could fail later."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node reports about each peer only what that peer's currently connected process has sent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

@@ -1,13 +1,11 @@
 """While a client leaves replies unread, its input is buffered and not executed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.router.overload.limits import REPLY_RESERVE_FACTOR
+from raftkv.node.router.overload.limits import REPLY_RESERVE_FACTOR
 from raftkv.server.client_connection import IN_THE_WAY_SECONDS, OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.listeners import attach, bulk, echo, make, request
 from tests.server.sink import Sink

@@ -1,7 +1,5 @@
 """A sharded cluster of real `raftkv node` processes. Its nodes are n1, n2, … across all groups."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec
@@ -10,7 +8,7 @@ from msgspec.structs import replace
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ShardStatus
 from raftkv.errors import ReplyError
-from raftkv.slots import HOME, SLOTS, routing_slot
+from raftkv.support.slots import HOME, SLOTS, routing_slot
 from raftkv_cli.devcluster.processes import Ports, plan
 from tests.e2e.cluster import Cluster
 

@@ -1,7 +1,5 @@
 """Fixtures with sharded clusters of real processes. A failed test shows the end of every node's log."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

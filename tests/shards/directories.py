@@ -4,8 +4,8 @@ import shutil
 
 from click.testing import CliRunner
 
-from raftkv.backup.archive import read_manifest
-from raftkv.backup.location import locate
+from raftkv.backup.full.archive import read_manifest
+from raftkv.backup.stores.location import locate
 from raftkv.client.direct import Unreachable
 from raftkv.errors import ReplyError
 from raftkv_cli.main import main

@@ -10,7 +10,7 @@ from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from tests.kv.driver import Driver, arguments
 from tests.lua.inline import shared_process
 

@@ -10,12 +10,12 @@ from raftkv.codec.peer_messages import Health
 from raftkv.kv.acl.users import UserTable
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember
+from raftkv.node.shards.local_group import ShardContext
+from raftkv.node.shards.service import ShardService
 from raftkv.raft import Role
 from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, Member
-from raftkv.shards.local_group import ShardContext
-from raftkv.shards.service import ShardService
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from tests.shards.machines import CUT, Machine, enabled
 
 

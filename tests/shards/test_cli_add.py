@@ -7,8 +7,8 @@ import redis
 
 import raftkv
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding import add, usage
-from raftkv.admin.sharding.groups import find_groups
+from raftkv.admin.shards import add, usage
+from raftkv.admin.shards.groups import find_groups
 from tests.shards.commands import document, exported, run
 
 pytestmark = pytest.mark.long

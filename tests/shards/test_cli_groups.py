@@ -9,7 +9,7 @@ import pytest
 import raftkv
 from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.groups import library_findings
-from raftkv.admin.sharding.groups import find_groups
+from raftkv.admin.shards.groups import find_groups
 from tests.e2e.redis_data import load, running_redis
 from tests.lua.libraries import library
 from tests.shards.commands import document, exported, run

@@ -2,14 +2,14 @@
 
 import pytest
 
-from raftkv.admin.sharding.copies import missing_group
-from raftkv.admin.sharding.groups import FoundGroup
-from raftkv.admin.sharding.keys import hash_tag, name_beside
-from raftkv.admin.sharding.split import divide
-from raftkv.backup.manifest import GroupMap
+from raftkv.admin.shards.copies import missing_group
+from raftkv.admin.shards.groups import FoundGroup
+from raftkv.admin.shards.keys import hash_tag, name_beside
+from raftkv.admin.shards.split import divide
+from raftkv.backup.full.manifest import GroupMap
 from raftkv.errors import BackupError, InvalidRequest
 from raftkv.kv.shards.state import remainder
-from raftkv.slots import HOME_SLOT, SLOTS, routing_slot, slot_of
+from raftkv.support.slots import HOME_SLOT, SLOTS, routing_slot, slot_of
 from raftkv_cli.devcluster.groups import equal_splits
 from tests.shards.commands import run
 

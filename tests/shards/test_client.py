@@ -1,7 +1,5 @@
 """The Python clients on a cluster of two groups."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import closing
@@ -14,7 +12,7 @@ from raftkv.client import Dedicated, Message, Missed
 from raftkv.client.url import parse_url
 from raftkv.errors import InvalidRequest, ReplyError, Unavailable, WatchFailed
 from raftkv.objects.machine.journal import Journal
-from raftkv.slots import slot_of
+from raftkv.support.slots import slot_of
 from raftkv.tls.authority import node_files, write_new_files
 from tests.waiting import wait_until
 

@@ -1,7 +1,5 @@
 """The Python library applies each write once through aborted splits, leader kills and restores."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

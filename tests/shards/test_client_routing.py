@@ -1,7 +1,5 @@
 """The client's routing against two scripted groups, without sockets or a clock."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 import raftkv
-from raftkv.backup.archive import write_backup
-from raftkv.backup.location import locate
-from raftkv.backup.manifest import Source
+from raftkv.backup.full.archive import write_backup
+from raftkv.backup.full.manifest import Source
+from raftkv.backup.history import protocol
+from raftkv.backup.stores.location import locate
 from raftkv.errors import InvalidRequest, InvalidSettings, ReplyError
-from raftkv.history import protocol
 from raftkv.kv.shards.state import ShardState
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from tests.shards.directories import (
     MOVES,
     STAYS,

@@ -6,16 +6,15 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from raftkv.events import event_logger
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.shards.steps import RECOVERED, Suspend
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.node.repair import fork
+from raftkv.node.repair.startup import open_log, snapshot_meta_of
+from raftkv.node.replica.applier import apply_entry
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Member
-from raftkv.recovery import fork
-from raftkv.recovery.startup import open_log, snapshot_meta_of
-from raftkv.replica.applier import apply_entry
 from raftkv.sim.env.store import ModelEngine
 from raftkv.sim.sweeps.crash import Sweeper
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS
@@ -25,6 +24,7 @@ from raftkv.storage.identity import load_identity
 from raftkv.storage.start_record import Mark, load_history, store_history
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.wal import LogWrite, Wal
+from raftkv.support.events import event_logger
 from tests.replica import single_node
 
 LOG = parent_log()

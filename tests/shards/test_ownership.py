@@ -8,7 +8,7 @@ from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import SPECS, parse_request
 from raftkv.kv.replies import OK, CommandError, Failure
 from raftkv.kv.shards.ownership import CROSS_SLOT
-from raftkv.slots import HOME_SLOT, slot_of
+from raftkv.support.slots import HOME_SLOT, slot_of
 from tests.kv.driver import arguments
 from tests.shards.machines import enabled, split, unsharded
 

@@ -9,7 +9,7 @@ import redis
 from redis.sentinel import Sentinel
 
 from raftkv.errors import ReplyError
-from raftkv.slots import HOME_SLOT, slot_of
+from raftkv.support.slots import HOME_SLOT, slot_of
 from tests.lua.libraries import library
 
 pytestmark = pytest.mark.long

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from raftkv.errors import InvalidRequest
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember, Phase, ShardState
+from raftkv.node.shards.resume import GroupState, plan_resume
 from raftkv.raft.types import Member
 from raftkv.server.startup.referral import referral_for
-from raftkv.shards.resume import GroupState, plan_resume
-from raftkv.slots import SLOTS
+from raftkv.support.slots import SLOTS
 
 AT = steps.Context(1, 1, b"family")
 WHOLE = ShardState(b"family")

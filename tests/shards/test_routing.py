@@ -9,8 +9,8 @@ from raftkv.kv.shards import steps
 from raftkv.kv.shards.ownership import CROSS_SLOT
 from raftkv.kv.shards.state import Group
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.router.frontend.transactions import ABORTED, QUEUED
-from raftkv.router.interfaces import NoShards
+from raftkv.node.router.frontend.transactions import ABORTED, QUEUED
+from raftkv.node.router.interfaces import NoShards
 from tests.router.harness import WALL_MS, RouterHarness
 from tests.shards.machines import CUT
 

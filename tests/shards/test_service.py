@@ -8,9 +8,9 @@ from raftkv.errors import Busy, InvalidRequest, NotLeader
 from raftkv.kv.acl.users import Summary, User, UserTable
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember, Split
-from raftkv.shards.admin import MAX_LAG_MS
-from raftkv.shards.splitting import CLAIM_INTERVAL_MS, RETIRE_DELAY_MS
-from raftkv.slots import HOME
+from raftkv.node.shards.admin import MAX_LAG_MS
+from raftkv.node.shards.splitting import CLAIM_INTERVAL_MS, RETIRE_DELAY_MS
+from raftkv.support.slots import HOME
 from tests.lua.scripting_leader import ADD_ONE, hold_dry_runs, settle
 from tests.lua.scripting_leader import leader as scripting_leader
 from tests.shards.machines import CUT, enabled, unsharded

@@ -5,15 +5,15 @@ from msgspec.structs import replace
 
 from raftkv.admin.diagnosis.groups import cluster_errors
 from raftkv.admin.reporter import SILENT
-from raftkv.admin.sharding.groups import FoundGroup
-from raftkv.admin.sharding.plan import lack_of_backups, lack_of_space
-from raftkv.admin.sharding.usage import Usage
+from raftkv.admin.shards.groups import FoundGroup
+from raftkv.admin.shards.plan import lack_of_backups, lack_of_space
+from raftkv.admin.shards.usage import Usage
 from raftkv.codec.split_facts import NodeHoldings
 from raftkv.codec.status import BackupLogReport, ClusterStatus, GroupStatus, NodeReport, ShardStatus
 from raftkv.errors import StorageError
 from raftkv.server.startup.moving import JOINING_PATH, finish_leaving, record_move
-from raftkv.slots import HOME_SLOT, SLOTS
 from raftkv.storage.disk import OsDisk
+from raftkv.support.slots import HOME_SLOT, SLOTS
 
 REPORT = NodeReport(name="n", disk_free_bytes=100, backup_interval_ms=1000, settings={"backup_keep": 5})
 

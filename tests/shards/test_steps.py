@@ -13,7 +13,7 @@ from raftkv.kv.restore import begin_restored_state
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Phase, Split, ranges_of
 from raftkv.kv.state_machine import KvMachine
-from raftkv.slots import HOME, SLOTS
+from raftkv.support.slots import HOME, SLOTS
 from tests.kv.driver import START_MS, rows_of
 from tests.shards.machines import CUT, Machine, cut, enabled, news_of, release, split, unsharded
 

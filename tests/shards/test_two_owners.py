@@ -7,7 +7,7 @@ import signal
 import pytest
 from msgspec.structs import replace
 
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 from raftkv_cli.devcluster.processes import Ports, plan
 from tests.shards.directories import MOVES, STAYS, backups_in, reply, restore, resume, run, wait_for_value
 

@@ -19,8 +19,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("raft", "replica", "recovery", "node")
-SOURCES = ",".join(f"raftkv/{package}" for package in PACKAGES)
+PACKAGES = ("raft", "node", "node/replica", "node/repair")
+"""Each counts without its subpackages."""
+SOURCES = ",".join(f"raftkv/{package}" for package in PACKAGES if "/" not in package)
 
 OPERATIONS = re.compile(
     r"""
@@ -38,35 +39,35 @@ EXEMPTIONS = {
     "raft/log.py: skip_to_snapshot: compact": (
         "tests/raft/test_log.py::test_a_snapshot_replaces_entries_that_are_not_written_yet"
     ),
-    "replica/compaction.py: _reclaim_after_sweep: erase_deleted": (
+    "node/replica/compaction.py: _reclaim_after_sweep: erase_deleted": (
         "tests/shards/test_directories.py::test_the_state_shrinks_after_the_sweep"
     ),
-    "replica/origin.py: _before_install: set_aside": (
+    "node/replica/origin.py: _before_install: set_aside": (
         "tests/replica/test_origin.py::test_an_unrelated_snapshot_sets_the_data_aside"
     ),
-    "replica/snapshot_transfer.py: _created: discard": (
+    "node/replica/snapshot_transfer.py: _created: discard": (
         "tests/replica/test_snapshot_transfer.py::test_a_checkpoint_that_is_being_made_of_a_wrong_state_is_not_kept_either"
     ),
-    "recovery/fork.py: record_intent: replace_file": (
+    "node/repair/fork.py: record_intent: replace_file": (
         "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
     ),
-    "recovery/fork.py: finish_fork: replace_identity": (
+    "node/repair/fork.py: finish_fork: replace_identity": (
         "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
     ),
-    "recovery/fork.py: finish_fork: unlink": (
+    "node/repair/fork.py: finish_fork: unlink": (
         "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
     ),
-    "recovery/fork.py: _forget_log_positions: store_history": (
+    "node/repair/fork.py: _forget_log_positions: store_history": (
         "tests/shards/test_fork.py::test_an_old_copy_is_still_one_after_its_fork"
     ),
-    "recovery/log_repair.py: skip_to_applied: compact_to": (
-        "tests/recovery/test_log_repair.py::test_entry_that_a_voter_applied_is_compacted_without_a_leader"
+    "node/repair/log_repair.py: skip_to_applied: compact_to": (
+        "tests/repair/test_log_repair.py::test_entry_that_a_voter_applied_is_compacted_without_a_leader"
     ),
-    "recovery/log_repair.py: _truncate: truncate_at_corruption": (
-        "tests/recovery/test_log_repair.py::test_entry_that_the_leader_never_had_is_left_to_the_leader"
+    "node/repair/log_repair.py: _truncate: truncate_at_corruption": (
+        "tests/repair/test_log_repair.py::test_entry_that_the_leader_never_had_is_left_to_the_leader"
     ),
-    "recovery/startup.py: discard_covered_entries: reset_to": (
-        "tests/recovery/test_startup.py::test_a_corrupt_log_that_the_state_supersedes_needs_no_repair"
+    "node/repair/startup.py: discard_covered_entries: reset_to": (
+        "tests/repair/test_startup.py::test_a_corrupt_log_that_the_state_supersedes_needs_no_repair"
     ),
 }
 """The places that need an operator's command, a split or a rare coincidence, each with the test that covers it."""
@@ -86,7 +87,7 @@ class Place:
 
 def places():
     for package in PACKAGES:
-        for path in sorted((ROOT / "raftkv" / package).rglob("*.py")):
+        for path in sorted((ROOT / "raftkv" / package).glob("*.py")):
             yield from places_in(ast.parse(path.read_text()), str(path.relative_to(ROOT / "raftkv")))
 
 
@@ -134,7 +135,7 @@ def judge(reports):
             reached[file].update(measured["executed_lines"])
             lines[file].update(measured["executed_lines"], measured["missing_lines"])
     for package in PACKAGES:
-        files = [file for file in lines if file.startswith(f"{package}/")]
+        files = [file for file in lines if file.rpartition("/")[0] == package]
         count, total = sum(len(reached[file]) for file in files), sum(len(lines[file]) for file in files)
         sys.stdout.write(f"{package}/: the seeds reach {count} of {total} lines\n")
     return [place for place in places() if place.line not in reached[place.file] and place.name not in EXEMPTIONS]

@@ -1,12 +1,10 @@
 """Short simulated scenarios for tests: a small cluster with low limits, and only the faults that a test asks for."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.router.interfaces import RouterSettings
 from raftkv.raft.config import Config
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.router.interfaces import RouterSettings
 from raftkv.sim.cluster import Run
 from raftkv.sim.env.network import NetworkFaults
 from raftkv.sim.environment import Tuning

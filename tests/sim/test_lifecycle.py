@@ -1,13 +1,11 @@
 """The simulator runs the autopilot and graceful shutdown, and reaches the situations that matter for them."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest
 from msgspec.structs import replace
 
-from raftkv.membership.autopilot import AutopilotSettings
+from raftkv.node.membership.autopilot import AutopilotSettings
 from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import stream
 from raftkv.sim.swarm import Rates, draw_swarm

@@ -1,7 +1,5 @@
 """Running many seeds in parallel: the order of results, the totals, and stopping at the first failure."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import InvariantBroken

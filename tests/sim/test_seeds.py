@@ -1,7 +1,5 @@
 """Whole clusters stay safe under faults and recover afterwards, and a seed always gives the same run."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Shrinking reduces a failing fault plan to a few faults that still break the same rule."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

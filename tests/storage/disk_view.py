@@ -1,7 +1,5 @@
 """A base for disks that change single operations of another disk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.storage.disk import DirectoryLock, Disk

@@ -1,7 +1,5 @@
 """The data directories of ephemeral nodes."""
 
-from __future__ import annotations
-
 import stat
 import sys
 from pathlib import Path

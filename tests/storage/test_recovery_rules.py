@@ -4,14 +4,12 @@ Each table is restated here row by row from the rules in the module's docstring.
 anything, and the first match applies. The rules themselves are also checked on every combination.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 
 import pytest
 
-from raftkv.storage.recovery_rules import (
+from raftkv.storage.repair_rules import (
     Beyond,
     CopiesAction,
     CorruptionAction,

@@ -1,7 +1,5 @@
 """The identity, the hard state, the manifest, and the `Disk` implementations."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

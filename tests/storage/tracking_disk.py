@@ -1,7 +1,5 @@
 """A simulated disk that tracks open files and locks, for tests of resource leaks."""
 
-from __future__ import annotations
-
 import random
 
 from raftkv.sim.env.disk import SimDisk, SimFile

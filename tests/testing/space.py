@@ -1,7 +1,5 @@
 """Probes whether a cluster has space for a write."""
 
-from __future__ import annotations
-
 import raftkv
 
 

@@ -1,7 +1,5 @@
 """The test cluster: each injected fault has the documented effect and can be undone."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

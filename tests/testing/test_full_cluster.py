@@ -1,7 +1,5 @@
 """A cluster without space can be emptied through every interface, and then takes writes again."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """The pytest plugin as another project uses it: in a separate process and directory."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys
@@ -23,10 +21,10 @@ def test_nothing_is_loaded():
 
 NOT_REWRITTEN = """
 from importlib.machinery import SourceFileLoader
-import raftkv.slots
+import raftkv.support.slots
 
 def test_only_this_file_is_rewritten():
-    assert [isinstance(each, SourceFileLoader) for each in (raftkv.slots.__loader__, __loader__)] == [True, False]
+    assert [isinstance(each, SourceFileLoader) for each in (raftkv.support.slots.__loader__, __loader__)] == [True, False]
 """
 
 WITH_A_DIRECTORY = """

@@ -299,7 +299,7 @@ def test_pickles_of_objects_that_were_made_from_a_url_name_the_test_cluster(deve
         cluster.redirect(development.url)
         pickled = pickle.dumps((items, files))
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(raftkv.hooks, "current", raftkv.hooks.Hooks())
+            patch.setattr(raftkv.support.hooks, "current", raftkv.support.hooks.Hooks())
             items_there, files_there = pickle.loads(pickled)  # noqa: S301 - made above
             items_there["item"] = 1
             files_there.pipe("/file", b"text")

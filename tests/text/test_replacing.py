@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from raftkv.text.replacing import replacing
+from raftkv.support.text.replacing import replacing
 
 
 @pytest.fixture

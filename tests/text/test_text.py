@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import InvalidRequest, InvalidSettings
-from raftkv.text.files import expand_path, plain_secret, read_text, tilde_warning
-from raftkv.text.streams import as_utf8
-from raftkv.text.terminal import printable
-from raftkv.text.units import parse_duration_ms, parse_size_bytes
+from raftkv.support.text.files import expand_path, plain_secret, read_text, tilde_warning
+from raftkv.support.text.streams import as_utf8
+from raftkv.support.text.terminal import printable
+from raftkv.support.text.units import parse_duration_ms, parse_size_bytes
 from tests.text.saved import SAVED
 
 TEXT = "first line\nzwölf 上\n"  # in UTF-16, the last letter contains the byte of a line feed

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import InvalidSettings
-from raftkv.text.toml import MAX_KEY_PARTS, parse_toml
+from raftkv.support.text.toml import MAX_KEY_PARTS, parse_toml
 
 START = '# a comment may have\u00a0one\ndata_dir = "d\u00a0\u2028"\n'
 

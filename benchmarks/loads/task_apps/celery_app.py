@@ -1,7 +1,5 @@
 """The task that `celery worker` runs. It is acknowledged after it ran, so that it runs at least once."""
 
-from __future__ import annotations
-
 from celery import Celery
 
 from raftkv_bench.loads.task_apps.producer import produce, url

@@ -1,7 +1,5 @@
 """What the applications share: the variables that the benchmark sets, and the producer."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

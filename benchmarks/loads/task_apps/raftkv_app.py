@@ -1,7 +1,5 @@
 """The tasks that `raftkv worker` runs."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

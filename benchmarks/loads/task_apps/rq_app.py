@@ -1,7 +1,5 @@
 """The task that `rq worker` runs."""
 
-from __future__ import annotations
-
 from redis import Redis
 from rq import Queue
 

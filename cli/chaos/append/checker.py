@@ -7,8 +7,6 @@ never. A list that breaks one of `rules` has no reliable order, and is left out 
 A check takes about 9 s of CPU time and 150 MB for 100,000 transactions, and 70 s and 1.2 GB for a million.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 

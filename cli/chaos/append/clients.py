@@ -5,8 +5,6 @@ only read. They are not held up by writes that cannot commit, so they keep askin
 sometimes read a list right after appending to it, through a second connection, which exposes a node that lags briefly.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

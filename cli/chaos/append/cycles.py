@@ -4,8 +4,6 @@ Whether there is a cycle is decided exactly, in linear time. The search for a sh
 a longer cycle than the shortest.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 

@@ -15,8 +15,6 @@ The graph stays linear in size, because "all of these before all of those" goes 
 a transaction. Edges have no labels: `Dependencies.reason` works out the few that get reported.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise

@@ -16,8 +16,6 @@ keyword, string, other   `str`, as it is written: ``:ok``, ``"n1"``, ``1.5``
 Time and memory are linear in the input. What the values mean is left to `history`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final

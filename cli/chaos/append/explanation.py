@@ -4,13 +4,11 @@ The sentences call the transactions T1, T2 and so on, and each of those gets a l
 when. Long lists and transactions are abbreviated, and all text from the history is made printable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct
 
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.chaos.append.history import Append, Element, Operation, Outcome, Transaction
 
 MAX_ELEMENTS = 6

@@ -1,7 +1,5 @@
 """Chooses the transactions of the list-append workload. No element is appended to the same list twice."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Lists only grow, so in a correct history every read is a prefix of the longest o
 transactions have reads. This module collects the facts, and leaves judging them to `rules` and `dependencies`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

@@ -5,8 +5,6 @@ and otherwise raises `NotCommitted`. The outcome is `FAILED` only where the manu
 where the command that commits was never sent. The checker then reports any read of that transaction's appends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

@@ -4,8 +4,6 @@ The order of the lines is the real-time order on which the verdict rests. So a c
 sends anything, and the outcome after the reply. Keys and elements are integers.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time
@@ -13,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.chaos.append.history import Append, Operation
 
 MAX_ERROR_CHARACTERS = 200

@@ -8,8 +8,6 @@ A list that passes all `RULES` has these properties, on which `dependencies` rel
 - Each transaction finds one state of the list, which ends with the last append of another transaction, if any.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import pairwise

@@ -4,8 +4,6 @@ The clients write the history to a file in the run's directory. The verdict come
 the verdict of `raftkv chaos check`, and its line numbers are those of the file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path

@@ -6,8 +6,6 @@
 - The counter that the tasks raise equals the number of tasks.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The processes of the holders, watchers and workers. One that exits without being killed here is a finding."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

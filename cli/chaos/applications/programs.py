@@ -5,8 +5,6 @@ see to their journal, one JSON object per line. Workers are `raftkv worker` on `
 with its standard input, and so with the chaos run.
 """
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import os

@@ -3,8 +3,6 @@
 Their faults have a random stream and a thread of their own, so they overlap with the faults of the nodes.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import signal

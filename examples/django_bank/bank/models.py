@@ -1,7 +1,5 @@
 """The bank's table."""
 
-from __future__ import annotations
-
 from django.db import models
 
 

@@ -1,7 +1,5 @@
 """The bank's pages."""
 
-from __future__ import annotations
-
 from django.http import HttpRequest, HttpResponseBadRequest, JsonResponse
 from django.urls import path
 

@@ -4,8 +4,6 @@ The leader's figure counts, because a follower learns of uploads late, and may n
 stand in for a leader that does not answer or uploads nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from datetime import timedelta

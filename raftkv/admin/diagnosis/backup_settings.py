@@ -4,8 +4,6 @@ A voter in the minority makes no backups (`node.backup_agreement`), which otherw
 cannot show which value is the intended one, so it names the voters that differ from the most common one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 

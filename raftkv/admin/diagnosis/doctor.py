@@ -1,7 +1,5 @@
 """Runs all checks on a cluster, or on each of its groups."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec import Struct
@@ -12,7 +10,7 @@ from raftkv.admin.diagnosis.backup_settings import differences_between
 from raftkv.admin.diagnosis.checks import CHECKS, Finding, advice_on_connecting, unused_checks
 from raftkv.admin.diagnosis.groups import library_findings, settled, shard_findings, survey_groups
 from raftkv.admin.diagnosis.survey import Survey, backup_voters, survey_nodes
-from raftkv.admin.sharding.groups import FoundGroup, find_groups
+from raftkv.admin.shards.groups import FoundGroup, find_groups
 from raftkv.errors import RaftkvError
 
 

@@ -1,7 +1,5 @@
 """Extends `health` and `doctor` to all groups of a sharded cluster."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +10,7 @@ from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.checks import Finding, backup_problem
 from raftkv.admin.diagnosis.survey import Survey
 from raftkv.admin.reporter import Hint, Reporter
-from raftkv.admin.sharding.groups import FoundGroup, at_group, find_groups
+from raftkv.admin.shards.groups import FoundGroup, at_group, find_groups
 from raftkv.codec.status import ClusterStatus, ShardStatus
 from raftkv.errors import RaftkvError
 

@@ -1,7 +1,5 @@
 """Decides whether a cluster is healthy, degraded or unhealthy."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.admin.cluster import Admin
@@ -9,7 +7,7 @@ from raftkv.admin.diagnosis.backup_lag import backup_fault
 from raftkv.admin.diagnosis.checks import trouble_of, unconfirmed_restore, unfinished_recovery
 from raftkv.admin.diagnosis.groups import cluster_errors, settled, survey_groups
 from raftkv.admin.diagnosis.survey import Survey, full_nodes, survey_quorum
-from raftkv.admin.sharding.groups import find_groups
+from raftkv.admin.shards.groups import find_groups
 from raftkv.errors import RaftkvError
 
 

@@ -11,8 +11,6 @@ Invariants:
 A refusal is `Unavailable` if it may end by itself, and otherwise `InvalidRequest`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -22,7 +20,7 @@ from raftkv.codec.recovery import BackupChoice, Holding, Reach, Recovery
 from raftkv.errors import InvalidRequest, Unavailable
 from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, NodeId
-from raftkv.recovery.lost_voters import demand_for, unfenced_voters
+from raftkv.server.recovery.lost_voters import demand_for, unfenced_voters
 
 RESUMES_FOR_MS: Final = 86_400_000
 """After this long, a complete recovery counts as an ordinary cluster, even if no command has reported it."""

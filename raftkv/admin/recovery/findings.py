@@ -1,15 +1,13 @@
 """What a recovery has found and chosen, as the operator sees it before confirming."""
 
-from __future__ import annotations
-
 from datetime import UTC
 
 from msgspec import Struct
 
 from raftkv.admin.recovery.decision import Choice, Survey
-from raftkv.backup.redaction import redacted
+from raftkv.backup.history.moments import shown
+from raftkv.backup.stores.redaction import redacted
 from raftkv.codec.recovery import Holding
-from raftkv.history.moments import shown
 
 BACKUP = "backup"
 

@@ -4,8 +4,6 @@ One request, `Recover`, decides it. The command keeps no state, so a repeated co
 asked for.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

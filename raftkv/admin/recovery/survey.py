@@ -1,7 +1,5 @@
 """Finds the nodes of the cluster or of one of its groups, and asks them what they and their backups hold."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -17,7 +15,7 @@ from raftkv.codec.recovery import BackupChoice
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings, RaftkvError, Unavailable, Uncertain
 from raftkv.raft.types import NodeId
 from raftkv.server.settings import Address
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 READ_BACKUP_S: Final = 600.0
 """The node's own limit on retries ends a reading long before this."""

@@ -3,8 +3,6 @@
 The `*_requests` functions yield the requests that build a copy of `key` at `target`. The source's error replies are raised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

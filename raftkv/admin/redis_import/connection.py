@@ -1,7 +1,5 @@
 """Connects to the source of an import."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any, cast

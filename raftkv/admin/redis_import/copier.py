@@ -5,8 +5,6 @@ collection is built under a temporary name and then renamed, so a key appears wh
 the small collections for which DUMP or RESTORE fails, such as those in the encoding of a future server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, Protocol
@@ -19,7 +17,7 @@ from raftkv.admin.transfer.database_loader import DatabaseLoader
 from raftkv.admin.transfer.destination import EXISTS, KEY_ERRORS, Destination, check_kept, partial_name
 from raftkv.admin.transfer.write_commands import exec_command
 from raftkv.errors import InvalidRequest, RaftkvError, ReplyError
-from raftkv.slots import FILE_KEYS
+from raftkv.support.slots import FILE_KEYS
 
 _LIST_ATTEMPTS: Final = 3
 

@@ -1,7 +1,5 @@
 """Names what an import skips because the source denies a command."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.client.command import encode

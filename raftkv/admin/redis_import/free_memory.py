@@ -1,7 +1,5 @@
 """How many bytes of replies a source can buffer without evicting a key or closing the connection."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Final

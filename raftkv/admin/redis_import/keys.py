@@ -1,7 +1,5 @@
 """Finds the types and sizes of the source's keys, and reads the small ones whole, many in one pipeline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 None stops the copy, because each can be intended. A check that either side forbids is skipped; see denials.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftkv.admin.redis_import.server_info import ServerInfo, write_commands

@@ -3,8 +3,6 @@
 The source therefore measures each page, with the read-only script `page.lua`. If it refuses that, the count is predicted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from importlib.resources import files
 from typing import Any, Final

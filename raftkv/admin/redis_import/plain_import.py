@@ -1,7 +1,5 @@
 """Copies the keys and libraries of a source once, without following its changes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from raftkv.admin.cluster import Admin

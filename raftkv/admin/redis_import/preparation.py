@@ -1,7 +1,5 @@
 """Connects to the source of an import, and checks that its clock agrees with the cluster's."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -15,7 +13,7 @@ from raftkv.client import Client
 from raftkv.client.direct import Unreachable
 from raftkv.client.url import Settings
 from raftkv.errors import ReplyError
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 
 _MAX_CLOCK_DIFFERENCE_S: Final = 60
 

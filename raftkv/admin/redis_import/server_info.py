@@ -1,7 +1,5 @@
 """What a server says about itself in INFO."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 from typing import Final

@@ -3,8 +3,6 @@
 Commands beyond the plain reads are optional, because old servers lack them and hosted ones often forbid them.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import time

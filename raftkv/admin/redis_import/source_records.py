@@ -1,7 +1,5 @@
 """Reads a key of the source as records, to compare it with the cluster's or to merge it into the file system."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftkv.admin.redis_import.collections import elements_of

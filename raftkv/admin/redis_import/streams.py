@@ -1,7 +1,5 @@
 """Reads a stream and its consumer groups a page at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 So the input is parsed once, and what is written is what was checked. Memory grows by 8 bytes per key, to find duplicates.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ its groups and their pending entries. A key that the user may not read is not eq
 time, and takes 8 bytes of memory per element.
 """
 
-from __future__ import annotations
-
 import time
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,13 +1,11 @@
 """The database that an import writes. Its client's sessions apply each write once, also across a failover."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from raftkv.admin.servers import names_database
-from raftkv.admin.sharding.keys import name_beside
+from raftkv.admin.shards.keys import name_beside
 from raftkv.admin.transfer.records import PART_BYTES, PART_ELEMENTS
 from raftkv.admin.transfer.report import key_name
 from raftkv.client import Client

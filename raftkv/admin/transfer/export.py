@@ -1,7 +1,5 @@
 """Copies one moment of each group of a cluster, and writes its keys as an export."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack
@@ -12,15 +10,15 @@ import msgspec
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.reporter import Progress
-from raftkv.admin.sharding.copies import Check, copy_groups
+from raftkv.admin.shards.copies import Check, copy_groups
 from raftkv.admin.transfer.json_lines import MARKER, VERSION, to_line
 from raftkv.admin.transfer.left_out import left_out
 from raftkv.admin.transfer.libraries import omitted_libraries
 from raftkv.admin.transfer.records import Record
 from raftkv.admin.transfer.resp_export import RespExport
 from raftkv.admin.transfer.snapshot import Snapshot, records_of
-from raftkv.backup.download import read_state
-from raftkv.backup.manifest import Source
+from raftkv.backup.full.download import read_state
+from raftkv.backup.full.manifest import Source
 from raftkv.errors import Unavailable
 from raftkv.kv.algorithms.glob import Pattern
 

@@ -1,14 +1,12 @@
 """Writes the keys and libraries of a checked file to a cluster."""
 
-from __future__ import annotations
-
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Final
 
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding.groups import find_groups, require_serving
+from raftkv.admin.shards.groups import find_groups, require_serving
 from raftkv.admin.transfer.checked_file import CheckedFile
 from raftkv.admin.transfer.database_loader import DatabaseLoader
 from raftkv.admin.transfer.destination import check_own_databases

@@ -5,8 +5,6 @@ other files of a directory, and falsify the counts. Instead, blobs are written u
 are, and all entries are then added by one commit of the file system. The entries are held in memory until then.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterable, Iterator
@@ -29,7 +27,7 @@ from raftkv.fs.journal import Step
 from raftkv.fs.layout import JOURNAL, REFERENCES, Entry, blob_key, decode_entry, directory_key, new_directory
 from raftkv.fs.paths import ROOT, decode_name, encode_name, is_root, lineage, parent_of
 from raftkv.fs.store import Store
-from raftkv.slots import FILE_KEYS
+from raftkv.support.slots import FILE_KEYS
 
 _DIRECTORY: Final = directory_key(ROOT)
 _BLOB: Final = blob_key(b"")

@@ -1,7 +1,5 @@
 """Recognizes the format and the text encoding of a file from its beginning, never from its name."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

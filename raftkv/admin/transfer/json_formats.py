@@ -1,7 +1,5 @@
 """Reads a plain JSON object, and the output of `consul kv export` and `etcdctl get -w json`. Each raises `BadFile`."""
 
-from __future__ import annotations
-
 import binascii
 from collections.abc import Iterator
 from typing import IO, Any

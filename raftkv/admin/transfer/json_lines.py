@@ -4,8 +4,6 @@ A file that has the opening line must have the closing line too, so a truncated 
 This module checks the shape of each line, and `checked_file` the limits and what spans lines.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Any, Final, Literal

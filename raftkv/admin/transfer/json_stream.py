@@ -3,8 +3,6 @@
 The `json` module parses the members. Every method raises `BadFile`, with the line.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

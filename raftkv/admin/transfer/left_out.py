@@ -1,7 +1,5 @@
 """Counts what a cluster holds besides keys, so that an export can say what it lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -12,7 +10,7 @@ from raftkv.kv.coordination import rows, tasks
 from raftkv.kv.coordination.task_namespaces import ALL, OF_DATABASE, SHARED
 from raftkv.kv.coordination.task_records import State
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
-from raftkv.slots import HOME_SLOT
+from raftkv.support.slots import HOME_SLOT
 
 _PREFIXES: Final = {
     "registry keys": [rows.REGISTRY_KEYS],

@@ -1,7 +1,5 @@
 """Helps to notice the keys that a cluster has and an imported Redis lacks, such as the finished jobs of a rehearsal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice

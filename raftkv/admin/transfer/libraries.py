@@ -1,7 +1,5 @@
 """Libraries of functions in imports and exports. They belong to no database, and each group has its own."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,12 +1,10 @@
 """Reads and polls the keys of a running cluster with ordinary commands. Each value is read whole, by one command."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raftkv.admin.sharding.keys import revisions_of
+from raftkv.admin.shards.keys import revisions_of
 from raftkv.admin.transfer.records import PART_ELEMENTS, Element, Record
 from raftkv.client import Client
 from raftkv.errors import RaftkvError, ReplyError

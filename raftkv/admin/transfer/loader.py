@@ -7,14 +7,12 @@ Invariants:
 - A key that is already equal is no conflict, so an interrupted import can be repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Any
 
-from raftkv.admin.sharding.keys import is_cross_slot, revisions_of
+from raftkv.admin.shards.keys import is_cross_slot, revisions_of
 from raftkv.admin.transfer.comparison import are_equal, is_equal
 from raftkv.admin.transfer.destination import EXISTS, KEY_ERRORS, Destination, check_kept, partial_name
 from raftkv.admin.transfer.records import REGISTRY, SCALARS, Record

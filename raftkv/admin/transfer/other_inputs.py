@@ -1,7 +1,5 @@
 """Recognizes what `raftkv import` is given but cannot read, and says which command can."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable
@@ -9,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.admin.reporter import Hint, Reporter
-from raftkv.backup.manifest import MANIFEST_FILE
-from raftkv.backup.pages import DATA_FILE
+from raftkv.backup.full.manifest import MANIFEST_FILE
+from raftkv.backup.full.pages import DATA_FILE
 
 ADDRESS: Final = re.compile(r"(([\w.-]+|\[[0-9a-fA-F:]+\])?:\d{4,5}(/\d+)?(,|$))+")
 """HOST:PORT, or a list of them. A shorter number is more often the minutes of a time in a file's name."""

@@ -10,8 +10,6 @@
 A value does not state its length, so a file with an unknown type cannot be read. Only streams are held in memory whole.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """The signs that an RDB file does not hold the current or the whole data."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

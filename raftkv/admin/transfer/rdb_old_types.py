@@ -3,8 +3,6 @@
 They are apart from `raftkv.kv.rdb`, because what RESTORE accepts is a machine rule.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final

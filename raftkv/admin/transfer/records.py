@@ -1,15 +1,13 @@
 """`Record`: a key with its value, or with a part of a large collection, so that no collection has to fit in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec import Struct, structs
 
 from raftkv.errors import RaftkvError
-from raftkv.slots import FILE_KEYS
-from raftkv.text.terminal import printable
+from raftkv.support.slots import FILE_KEYS
+from raftkv.support.text.terminal import printable
 
 PART_ELEMENTS: Final = 1000
 PART_BYTES: Final = 1 << 20

@@ -1,7 +1,5 @@
 """Counts and reports the outcomes of an import, from a server or from a file."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator
@@ -11,7 +9,7 @@ from typing import Final
 
 from raftkv.admin.reporter import Progress, Reporter
 from raftkv.errors import RaftkvError
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 
 _MAX_LISTED_PROBLEMS: Final = 1000
 _MAX_SHOWN_KEY_BYTES: Final = 200

@@ -4,8 +4,6 @@ A key replaces the one of the same name, so a load can be repeated. A collection
 half-way, its remaining parts would create a permanent key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import IO
 

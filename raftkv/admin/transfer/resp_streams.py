@@ -4,8 +4,6 @@ One RESTORE creates the consumer groups exactly, but its payload has to fit in m
 are built step by step, as an import from a server builds them. The idle times of their consumers then start again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from typing import Final

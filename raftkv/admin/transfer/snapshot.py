@@ -4,8 +4,6 @@ A node sends its rows as for a backup. The elements of collections arrive before
 to a temporary file, where the state machine's own readers look them up. A slow consumer therefore never delays a node.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from itertools import islice
@@ -14,7 +12,7 @@ from typing import IO, Final
 import msgspec
 
 from raftkv.admin.transfer.records import REGISTRY, Element, Record, in_parts
-from raftkv.backup.manifest import Source
+from raftkv.backup.full.manifest import Source
 from raftkv.errors import UnknownFormat
 from raftkv.kv.coordination import registry
 from raftkv.kv.cost_limits import LONG_BYTES
@@ -42,7 +40,7 @@ from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.list import between
 from raftkv.kv.types.stream_groups import all_groups
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.slots import HOME_SLOT, routing_slot
+from raftkv.support.slots import HOME_SLOT, routing_slot
 
 _BLOCK_ROWS: Final = 64
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode

@@ -1,7 +1,5 @@
 """Decodes `Record.stream`. It is apart from `records`, so that `raftkv get` does not load the state machine."""
 
-from __future__ import annotations
-
 from raftkv.admin.transfer.records import Record
 from raftkv.kv.rdb.stream_format import StreamContent, decode_stream_dump
 from raftkv.kv.replies import CommandError

@@ -4,8 +4,6 @@ An entry can be pending after it has left the stream, but XCLAIM creates only pe
 pending entries are copied together in the order of their IDs, with a placeholder for each missing entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The Redis commands that create the key of a record."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final

@@ -1,7 +1,5 @@
 """`Commands`, which combines all command groups."""
 
-from __future__ import annotations
-
 from raftkv.client.commands.generic import KeyCommands
 from raftkv.client.commands.geo import GeoCommands
 from raftkv.client.commands.hashes import HashCommands

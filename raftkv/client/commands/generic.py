@@ -1,7 +1,5 @@
 """Commands for keys of any type. See https://redis.io/docs/latest/commands/?group=generic."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Literal
 
@@ -18,7 +16,7 @@ from raftkv.client.command import (
     write,
 )
 from raftkv.client.replies import as_done, as_flag, as_integer, as_page, as_string, as_strings
-from raftkv.dates import datetime
+from raftkv.support.dates import datetime
 
 Condition = Literal["NX", "XX", "GT", "LT"]
 """When to set an expiry: NX if there is none, XX if there is one, GT if the new one is later, LT if it is earlier."""

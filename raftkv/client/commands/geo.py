@@ -3,8 +3,6 @@
 Each method has one return type: `geosearch` returns members, and `geosearch_with_details` returns tuples.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Literal
 

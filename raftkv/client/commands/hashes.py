@@ -1,7 +1,5 @@
 """Hash commands, with redis-py's names and arguments. See https://redis.io/docs/latest/commands/?group=hash."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 

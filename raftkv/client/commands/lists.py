@@ -4,8 +4,6 @@ Names and arguments follow redis-py, except that each method has one return type
 `lpop_many` a list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Lua scripts. See https://redis.io/docs/latest/commands/?group=scripting."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftkv.client.command import Command, Key, Kind, Value, about_node, method, read, write

@@ -1,7 +1,5 @@
 """Commands that concern a node or the whole database. See https://redis.io/docs/latest/commands/."""
 
-from __future__ import annotations
-
 from raftkv.client.command import Command, Key, Kind, Value, about_node, encode, method, read, write
 from raftkv.client.replies import as_done, as_integer, as_string
 

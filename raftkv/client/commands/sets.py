@@ -3,8 +3,6 @@
 Names follow redis-py, except that each method has one return type: `spop` returns one member and `spop_many` a set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftkv.client.command import Command, Key, Value, all_listed, listed, method, read, scan_options, write

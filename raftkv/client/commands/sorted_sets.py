@@ -4,8 +4,6 @@ Names follow redis-py, except that each method has one return type: `zrange` ret
 returns pairs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from raftkv.client.command import Command, Key, Value, blocking, listed, method, read, scan_options, write

@@ -3,8 +3,6 @@
 Names and arguments follow redis-py, except that `block` is in seconds and each method has one return type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, TypedDict
 

@@ -1,7 +1,5 @@
 """String commands. See https://redis.io/docs/latest/commands/?group=string."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from typing import cast

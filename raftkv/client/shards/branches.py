@@ -1,7 +1,5 @@
 """Runs a flow on the connection that a pool slot has to another group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Divides MGET, DEL, UNLINK and EXISTS by slot, and combines the replies. The parts are not atomic together."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 
@@ -9,7 +7,7 @@ from raftkv.client.command import AnyCommand, Command, Divisible
 from raftkv.client.replies import as_is
 from raftkv.client.retry import convert_reply
 from raftkv.errors import RaftkvError, Uncertain, UnderReplicated
-from raftkv.slots import routing_slot
+from raftkv.support.slots import routing_slot
 
 
 def parts_of(command: AnyCommand) -> list[AnyCommand]:

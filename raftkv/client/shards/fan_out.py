@@ -1,7 +1,5 @@
 """The commands that concern all groups, and how the replies of the groups combine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

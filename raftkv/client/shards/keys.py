@@ -1,7 +1,5 @@
 """The slots of a command, by this release's command table. That takes long to import, so only a split loads it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -9,7 +7,7 @@ from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import keys_of, spec_of
 from raftkv.kv.key_access import READ, KeyQuery
 from raftkv.kv.replies import CommandError
-from raftkv.slots import HOME_SLOT, routing_slot, slot_of
+from raftkv.support.slots import HOME_SLOT, routing_slot, slot_of
 
 _TRANSACTIONS: Final = ("raftkv.exec", "raftkv.import")
 

@@ -4,8 +4,6 @@ Groups relay PUBLISH, so one group is enough for ordinary channels. Keyspace not
 subscription that can match them listens to every group, in turn. `Missed` follows once it listens to a new group.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import deque

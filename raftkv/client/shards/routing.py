@@ -26,7 +26,7 @@ from raftkv.client.shards import division, fan_out
 from raftkv.client.shards.branches import branch_of, unless_outdated, via
 from raftkv.client.slot_map import ranges_in, status_in
 from raftkv.errors import RaftkvError, ReplyError, Unavailable, Uncertain, UnderReplicated
-from raftkv.slots import HOME, SLOTS
+from raftkv.support.slots import HOME, SLOTS
 
 if TYPE_CHECKING:
     from raftkv.codec.status import ShardStatus

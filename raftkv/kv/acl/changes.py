@@ -1,7 +1,5 @@
 """The logged commands that change users, which carry hashes and never passwords, and the reads of access control."""
 
-from __future__ import annotations
-
 from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta, msgpack

@@ -4,8 +4,6 @@ A request is allowed if one selector of the user allows its command and all its 
 wrapper such as RAFTKV.ONCE are each decided separately, as those of a transaction are.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Looks up what the ids in a request refer to, for its permission check."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.kv.acl.changes import LeaseIsOwned, ProfileQueues, TaskQueue

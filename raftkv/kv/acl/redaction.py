@@ -4,8 +4,6 @@ A malformed request can have a password anywhere, so a command that may carry on
 recognized as harmless.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ So a user can be copied from such a server's ACL LIST. Any other unknown name is
 would forbid nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.commands.unsupported import UNSUPPORTED

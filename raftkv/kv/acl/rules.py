@@ -4,8 +4,6 @@ The receiving node calls `parse`, which checks the names of commands and replace
 password enters the log. Replicas call `apply`, which is a machine rule and knows no command.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NoReturn

@@ -1,7 +1,5 @@
 """The keys, ranges and channels that a request touches, as its command declares them (`kv.commands.declaration`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftkv.kv.command import Spec, Subcommand

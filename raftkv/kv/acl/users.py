@@ -9,8 +9,6 @@ The default user has no row until it is changed. Records hold rules as text and 
 applying a change does not depend on the commands that a release knows.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Final

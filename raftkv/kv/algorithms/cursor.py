@@ -5,8 +5,6 @@ survives clients that store numbers as doubles. Names that share these 52 bits a
 name that exists throughout a scan is returned exactly once.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

@@ -8,8 +8,6 @@ The accepted range is Redis's: numbers that would overflow or underflow its long
 numbers, which Redis accepts, are invalid here.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import MAX_EMAX, MIN_EMIN, ROUND_HALF_EVEN, Context, Decimal
 from typing import Final

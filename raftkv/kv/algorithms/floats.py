@@ -7,8 +7,6 @@ Both accept infinities and hexadecimal, and reject NaN.
 The sortable encoding orders bytewise as the scores do, and encodes 0 and -0 alike.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from typing import Final

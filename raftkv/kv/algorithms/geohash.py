@@ -5,8 +5,6 @@ coarser grid is therefore one range of scores. The constants, and the choice and
 visits, are Redis's, because they show in the replies. All arithmetic is the same on every platform (`trigonometry`).
 """
 
-from __future__ import annotations
-
 from math import pi, sqrt
 from typing import Final, NamedTuple
 

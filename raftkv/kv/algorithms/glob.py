@@ -6,8 +6,6 @@ The leftmost match is always good enough, so there is no backtracking. Matching 
 steps, never exponential time; `Pattern.cost` returns that bound so that callers can limit their work.
 """
 
-from __future__ import annotations
-
 import re
 
 

@@ -11,8 +11,6 @@ there the scan covers only a stretch of a large collection, which begins at a ra
 collection are chosen by position, so every choice from it is uniform.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice

@@ -5,8 +5,6 @@ in a worker thread. So long inputs are sorted in short runs, which are then merg
 detects that its input is two sorted runs, and merges them in linear time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import Any, Final

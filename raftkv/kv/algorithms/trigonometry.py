@@ -6,8 +6,6 @@ and are accurate to about two units in the last place. Their results enter the s
 order of the operations may change within a machine version.
 """
 
-from __future__ import annotations
-
 from math import comb, factorial, pi, sqrt
 from typing import Final
 

@@ -4,8 +4,6 @@ Bit 0 is the most significant bit of the first byte. BITOP reads whole strings, 
 (`MAX_COMBINED_BYTES`). The other commands use only the parts that they need.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ or gives the empty reply that a client gets on timeout or inside a transaction. 
 submits further attempts (`router.frontend.blocked_clients`).
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Hashable, Sequence

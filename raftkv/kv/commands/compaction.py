@@ -15,8 +15,6 @@ DROPREPLIES drops the stored replies of the sessions that were last used before 
 and waits, so that retries under way get their replies. A session that is used meanwhile acknowledges its earlier ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar, Final
 

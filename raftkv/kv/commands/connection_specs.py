@@ -1,8 +1,6 @@
 """Table entries of the commands about a connection. The node that holds the connection executes them
 (`router.frontend.commands`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.command import Trait

@@ -13,8 +13,6 @@ Redis reports some argument errors only if the stream and the group exist. Such 
 `refusal` field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 from typing import Annotated, ClassVar, Final

@@ -3,8 +3,6 @@
 A collection's elements are stored with their database, so MOVE copies them, as COPY does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import ClassVar, Final

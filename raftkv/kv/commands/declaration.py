@@ -5,8 +5,6 @@ INFO, the router's batching and the command reference all derive from it. As in 
 group and the flags, and the access to a key follows from its key flags. An invalid declaration fails at import.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from typing import Final, TypedDict, Unpack

@@ -4,8 +4,6 @@ RESTORE is logged with its payload as sent, and every replica decodes it. A smal
 value, so decoding is charged to the budget.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import ClassVar, Final

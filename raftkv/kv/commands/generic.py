@@ -8,8 +8,6 @@ Redis would use after a single SET, for a packed hash or set the one that has th
 collection the one that Redis uses for large ones.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Sequence
 from itertools import islice

@@ -3,8 +3,6 @@
 A search carries its arguments unparsed, because Redis checks the key, and looks up a member, between checking them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from operator import attrgetter

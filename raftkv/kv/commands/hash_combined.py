@@ -3,8 +3,6 @@
 Where Redis 8.8 and Valkey 9.1 differ, in error texts and in the events of a time that has passed, they follow Redis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final
 

@@ -10,8 +10,6 @@
 The rules of the change feed are in `kv.coordination.hash_feeds`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final

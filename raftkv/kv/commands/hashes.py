@@ -6,8 +6,6 @@ row, so a command's cost depends on the fields that it touches, and fields are l
 HINCRBYFLOAT computes in decimal (`kv.algorithms.decimals`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Annotated, ClassVar, Final
 

@@ -15,8 +15,6 @@ In memory each register is one byte, and both encodings are converted with bulk 
 process many registers, so each value is charged to the budget.
 """
 
-from __future__ import annotations
-
 import binascii
 import math
 import re

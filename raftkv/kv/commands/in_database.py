@@ -5,8 +5,6 @@ holds wrapped commands instead. `Inner` is filled in by `kv.command_codec`, so a
 together, and wrappers cannot nest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Annotated, ClassVar, Generic, Self, TypeVar
 

@@ -4,8 +4,6 @@ The textbook dynamic program takes time and memory proportional to the product o
 limited.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar, Final
 

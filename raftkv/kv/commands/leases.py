@@ -8,8 +8,6 @@
     RAFTKV.LEASE.TTL id             the remaining milliseconds, to within half a second; nil if it is gone
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final
 

@@ -5,8 +5,6 @@ LREM, LINSERT and LPOS scan for a match. The first two also move the elements on
 beyond `MAX_LIST_STEPS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Annotated, ClassVar, Final
 

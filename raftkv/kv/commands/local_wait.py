@@ -1,8 +1,6 @@
 """The base of commands that wait until a read has something to report, and the argument checks that coordination
 commands share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar
 

@@ -14,8 +14,6 @@ ACQUIRE never blocks: it joins the queue. OBSERVE takes the cursor of the previo
 never reports an older holder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final, NoReturn
 

@@ -1,7 +1,5 @@
 """CONFIG SET notify-keyspace-events. It goes through the log, so that it applies to the subscribers of every node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final
 

@@ -21,8 +21,6 @@ A range is answered a page at a time; `more` says that keys follow the last one.
 events.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterator, Sequence
 from typing import Annotated, Any, ClassVar, Final, Literal, Self, cast

@@ -6,8 +6,6 @@
         [the next after or nil, {schedule: unix_ms of its return}]; an empty schedule stands for none
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """The table entry of SENTINEL, which every node answers by itself (`router.frontend.commands.sentinel`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.commands.declaration import node_spec, subcommand

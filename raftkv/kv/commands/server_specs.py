@@ -1,7 +1,5 @@
 """Table entries of the commands about a node or the cluster. The receiving node executes them (`router.frontend.commands`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Unpack
 

@@ -22,8 +22,6 @@ The client waits for the reply to RAFTKV.SESSION before it sends a command, so a
 evicted session.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Final

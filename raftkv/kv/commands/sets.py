@@ -11,8 +11,6 @@ The STORE commands are limited by the budget, because a short command can name s
 wait for it.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice

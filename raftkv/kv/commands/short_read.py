@@ -10,8 +10,6 @@ timestamp.
 All numbers here are machine rules.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final
 
 from raftkv.kv.command import Read

@@ -8,8 +8,6 @@ SORT is classified as a write, so it goes through the log and has a write's limi
 read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Annotated, ClassVar, Final

@@ -6,8 +6,6 @@ ZUNION, ZINTER and ZDIFF also accept plain sets, whose members score 1. Floating
 unions and intersections process smaller sets first, as in Redis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Annotated, ClassVar, Final, NamedTuple, NoReturn

@@ -10,8 +10,6 @@ Streams are not radix trees here. XINFO reports the tree sizes that Redis would 
 deletions.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import islice

@@ -4,8 +4,6 @@ APPEND and SETRANGE never grow a string beyond `MAX_STRING_BYTES`. INCRBYFLOAT c
 (`kv.algorithms.decimals`). DIGEST, IFDEQ and IFDNE use the 64-bit XXH3 of a value in hexadecimal, as Redis 8.4 does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence, Sized
 from typing import Annotated, ClassVar, Final
 

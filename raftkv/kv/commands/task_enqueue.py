@@ -11,8 +11,6 @@
         PER ms                    with LIMIT: count the attempts that were claimed in this period instead
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final
 

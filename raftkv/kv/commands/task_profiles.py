@@ -6,8 +6,6 @@ RAFTKV.TASK.BTAKE timeout_ms lease count profile         as RAFTKV.TASK.BCLAIM
 RAFTKV.TASK.BACKLOG [queue ...]                          [[queue, name, queued tasks, 1 if in a profile else 0] ...]
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, ClassVar, Final
 

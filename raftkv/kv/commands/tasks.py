@@ -36,8 +36,6 @@ the attempt fails as with FAIL, and the state in the reply is not `done`. COMPLE
 is defined in `task_completion`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import islice

@@ -19,8 +19,6 @@ commands fails to parse, nothing is applied and that error is the reply. Command
 the connection or the node, are refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """Redis commands that raftkv does not implement, with the advice that their error message gives."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _ADVICE: Final = {

@@ -4,8 +4,6 @@
 batches until nothing is due. Handlers never fail and charge no budget, since there is no client to refuse.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

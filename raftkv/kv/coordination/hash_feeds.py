@@ -8,8 +8,6 @@ A feed also records which hash it describes and how many fields that has. So a c
 as FLUSHALL or COPY, needs no hook: the feed no longer matches, and ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import takewhile
 from typing import Final, NoReturn

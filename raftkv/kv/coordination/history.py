@@ -6,8 +6,6 @@ has the same history, so a cursor (the last revision seen) means the same at eve
 A purge drops recent events too. It leaves a `Gap`, which a watch may pass if none of them was in its range.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

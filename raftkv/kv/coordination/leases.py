@@ -3,8 +3,6 @@
 A lease is gone for every command from its deadline on, even if `expiry` has not removed it yet.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ is the fencing token: it grows with every grant of a lock, also after the lock w
 the next request in the same log entry and wakes only that one. A request ends with its lease. An idle lock has no rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -6,8 +6,6 @@ their own, so that deleting or comparing a key does not read its value. Only the
 keeps the recent changes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from itertools import islice

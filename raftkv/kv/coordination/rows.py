@@ -38,8 +38,6 @@ msgpack arrays.
 Lease ids, revisions and tickets count up from 1 and are never reused.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

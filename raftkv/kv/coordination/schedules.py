@@ -9,8 +9,6 @@ Each namespace has its own schedules. A database that declares any first copies 
 are then forgotten like any that nobody declares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 from typing import Final

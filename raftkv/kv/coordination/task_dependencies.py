@@ -14,8 +14,6 @@ Invariants:
 All numbers here are machine rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

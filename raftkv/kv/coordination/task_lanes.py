@@ -7,8 +7,6 @@ finding the next task visits neither the backlog nor the tombstones of the tasks
 Profiles and limits keep their tasks in lanes too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -11,8 +11,6 @@ leaves its slot taken for that long after each claim, whenever the attempt ends,
 Each namespace has its own slots. A task of the shared namespace may belong to any database, so it counts in all of them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

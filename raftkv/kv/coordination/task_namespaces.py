@@ -8,8 +8,6 @@ beside its own, so that no task is stranded when the version rises. From then on
 tasks are forgotten. So an id is in at most one of the two.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

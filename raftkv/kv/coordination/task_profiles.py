@@ -11,8 +11,6 @@ the databases were separated serves its workers' databases without being registe
 All numbers here are machine rules.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The stored record of a task. Its changes of state are in `tasks`. All numbers here are machine rules."""
 
-from __future__ import annotations
-
 import enum
 from typing import Annotated, Final
 

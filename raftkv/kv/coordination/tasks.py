@@ -22,8 +22,6 @@ A task with parents (`task_dependencies`) is scheduled until they have finished,
 All numbers here are machine rules.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator, Sequence
 from itertools import groupby

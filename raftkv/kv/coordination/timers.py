@@ -11,8 +11,6 @@ The wall clock is the log clock plus the offset that the log has recorded, so it
 Timers are rows in the order of their deadlines. What a timer does when it fires is in `expiry`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from typing import Final

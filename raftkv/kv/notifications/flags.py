@@ -1,7 +1,5 @@
 """The value of `notify-keyspace-events`: letters that select channels and classes of events, as in Redis."""
 
-from __future__ import annotations
-
 from typing import Final
 
 FLAGS_ROW: Final = b"mnotify"

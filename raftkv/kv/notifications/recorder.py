@@ -1,7 +1,5 @@
 """`Recorder`: turns the changes of one entry into the messages of keyspace notifications."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Protocol, cast
 

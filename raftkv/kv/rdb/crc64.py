@@ -1,7 +1,5 @@
 """The checksum of DUMP payloads and RDB files: Redis's variant of CRC-64."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import anycrc

@@ -16,8 +16,6 @@ This module knows nothing of keys or rows. It checks every length against the in
 allocates. It also limits the number of LZF tokens, because each takes time to decode however short it is.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NoReturn

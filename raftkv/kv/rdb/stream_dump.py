@@ -1,7 +1,5 @@
 """Converts between the rows of a stream and the `StreamContent` that `kv.rdb.stream_format` encodes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.keyspace import Changes, Keyspace

@@ -8,8 +8,6 @@ This module writes the format of Redis 7.0, and reads those of Redis 5, 7.0 and 
 those of Redis 8.6 and 8.8.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import islice, pairwise

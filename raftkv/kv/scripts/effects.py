@@ -22,8 +22,6 @@ When an entry is replayed, and why:
 - The entry flushes or swaps databases or drops replies, or a session batch is rejected: too rare to need a format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,6 +1,4 @@
-"""The interface between a dry run and the Lua interpreter. `raftkv.lua` implements it, and so does the simulator."""
-
-from __future__ import annotations
+"""The interface between a dry run and the Lua interpreter. `raftkv.server.lua` implements it, and so does the simulator."""
 
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol

@@ -1,7 +1,5 @@
 """The dry run of FUNCTION LOAD and RESTORE: runs each library's code, to learn which functions it registers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.kv.command import Write

@@ -13,8 +13,6 @@ Invariants:
 - A script's messages are published only if its effects are kept.
 """
 
-from __future__ import annotations
-
 from typing import Final, NoReturn
 
 import msgspec

@@ -7,8 +7,6 @@ Invariant: a refused command has no effect, and neither has the transaction or s
 redirected may send it again. The errors are machine rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import islice
@@ -25,7 +23,7 @@ from raftkv.kv.replies import Failure, Reply, fail
 from raftkv.kv.shards.state import ShardState
 from raftkv.kv.store import Head, Rows, cached_head
 from raftkv.kv.types.collection import prefix_end
-from raftkv.slots import HOME_SLOT, routing_slot
+from raftkv.support.slots import HOME_SLOT, routing_slot
 
 CROSS_SLOT: Final = Failure("CROSSSLOT", "Keys in request don't hash to the same slot")
 MISROUTED: Final = ("MOVED", "CROSSSLOT")

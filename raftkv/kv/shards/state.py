@@ -4,8 +4,6 @@ Every group owns one range of slots. A split passes one end of that range to a n
 other way. So the map is the set of completed splits, and two maps merge by union. The field order is a stored format.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable
 from functools import cached_property
@@ -15,8 +13,8 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.errors import StateDamaged
-from raftkv.slots import HOME, SLOTS
-from raftkv.text.advice import Advice
+from raftkv.support.slots import HOME, SLOTS
+from raftkv.support.text.advice import Advice
 
 SHARDS_ROW: Final = b"mshards"
 """The encoded `ShardState`; absent unless sharding is enabled."""

@@ -13,8 +13,6 @@ all of their commands. A step that does not fit the state changes nothing, so it
 Tags, field order and all conditions are machine rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 
@@ -23,8 +21,8 @@ from msgspec.structs import replace
 
 from raftkv.errors import InvalidRequest
 from raftkv.kv.shards.state import Attempt, Group, GroupMember, Phase, ShardState, Split, ranges_of, remainder
-from raftkv.slots import HOME_SLOT
-from raftkv.text.advice import Advice
+from raftkv.support.slots import HOME_SLOT
+from raftkv.support.text.advice import Advice
 
 RESTORED: Final = "was restored from a backup"
 RECOVERED: Final = "was recovered by force"

@@ -6,13 +6,11 @@ node as of an idle one. Meanwhile `ownership` hides those keys. A feed of a fore
 All numbers here are machine rules.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.encoding import HASH_BYTES
 from raftkv.kv.shards.ownership import ShardedChanges
-from raftkv.slots import routing_slot
+from raftkv.support.slots import routing_slot
 
 CURSOR_ROW: Final = b"mshardsweep"
 """The hash and the key at which the pass continues; absent if the group has no foreign keys."""

@@ -1,7 +1,5 @@
 """Applies a step: stores the new `ShardState`, and makes the changes to other rows that follow from it."""
 
-from __future__ import annotations
-
 from raftkv.errors import InvalidRequest
 from raftkv.kv.coordination import hash_feeds, timers
 from raftkv.kv.coordination.rows import CLOCKS, HOME_TABLES, HOME_TABLES_OF_VERSION_8, TIMERS

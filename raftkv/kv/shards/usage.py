@@ -4,8 +4,6 @@ Value rows are ordered by the hash of their key, so the first pages of a databas
 a collection is extrapolated from its first elements. Sizes are those of the rows before compression.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct
@@ -17,7 +15,7 @@ from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.store import Rows
 from raftkv.kv.types import chunked_string
 from raftkv.kv.types.collection import decode_collection, prefix_end
-from raftkv.slots import HOME_SLOT, SLOTS, routing_slot
+from raftkv.support.slots import HOME_SLOT, SLOTS, routing_slot
 
 _PAGE_ROWS: Final = 1_000
 _PAGE_BYTES: Final = 1 << 20

@@ -14,8 +14,6 @@ Invariants:
 Only entries of version 6 or later write this form. `Keyspace.value`, `string` and `metadata` hide it from commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, Protocol
 

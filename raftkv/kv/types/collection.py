@@ -16,8 +16,6 @@ An ID is never reused. A collection without elements does not exist, and neither
 A long string has the same value row, with its own meaning of the fields (`kv.types.chunked_string`).
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

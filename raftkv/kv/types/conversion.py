@@ -8,8 +8,6 @@ Invariant: from then on, the transaction converts only what it has about doubled
 All numbers here are machine rules, since version 4.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.kv.keyspace import Changes

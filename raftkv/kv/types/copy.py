@@ -4,8 +4,6 @@ A short command can name a collection of any size, and all other writes wait whi
 charged to the budget.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

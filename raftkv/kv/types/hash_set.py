@@ -8,8 +8,6 @@ converted back, so a scan cursor stays valid. Functions that change elements lea
 they say otherwise.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import filterfalse

@@ -13,8 +13,6 @@ HDEL and the reads of a whole hash still see it.
 Functions that change TTLs leave `Changes.save` to the caller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -14,8 +14,6 @@ delay all other writes, so this module limits their steps.
 Functions that change a list leave `Changes.save` to the caller.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice

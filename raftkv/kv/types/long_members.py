@@ -16,8 +16,6 @@ Invariant: stand-ins and short members with the same score are in the order of t
 rule. `kv.types.zset` writes the rows and counts the members.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final
 

@@ -12,8 +12,6 @@ The mark is `SHORT` until a name or value has had more than `SHORT_BYTES`. All n
 version 3. `kv.types.hash_set` chooses the layout, counts the elements and charges the costs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.errors import StateDamaged

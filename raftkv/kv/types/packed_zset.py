@@ -9,8 +9,6 @@ substring search, and its rank is the number of separators before it. `kv.types.
 members and charges the costs.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from bisect import bisect_left, bisect_right

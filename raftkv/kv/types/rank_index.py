@@ -19,8 +19,6 @@ Invariants, after `settle`:
   None, and the caller scans instead. `kv.rank_migration` divides that bucket.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, islice, pairwise

@@ -14,8 +14,6 @@ Trimming counts entries from the end nearer to the trim point, within the usual 
 Functions that change a stream leave `save` to the caller.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator, Sequence

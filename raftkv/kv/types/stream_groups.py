@@ -20,8 +20,6 @@ Invariants:
 Functions that change a group leave `save_group` to the caller. As in Redis, such changes do not trigger WATCH.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import islice

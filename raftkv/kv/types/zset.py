@@ -15,8 +15,6 @@ Ranks, counts and offsets in a large set come from its index (`kv.types.rank_ind
 are found by scanning.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice

@@ -9,8 +9,6 @@ skips them (`kv.cost_limits`), so which of those are skipped must depend only on
 what was cached before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

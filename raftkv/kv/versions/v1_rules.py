@@ -10,8 +10,6 @@ neither. Some of those travel inside a command and are raised when it is applied
 get a row, because a version 1 node stores them as they come.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from string import Formatter

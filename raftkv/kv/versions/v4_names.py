@@ -1,7 +1,5 @@
 """The lengths of names that entries up to version 4 accept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

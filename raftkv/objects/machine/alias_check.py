@@ -8,8 +8,6 @@ Undeclared types diverge in the same way: a Counter in a field annotated as dict
 finds the types that are declared, but not at the place where they occur.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import gc
 from collections.abc import Collection
@@ -23,10 +21,10 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect
 
-from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import Definition, MachineBase, definition_of
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import DICTS
+from raftkv.support.dates import date, datetime
 
 _BUILT_IN: Final[dict[type, type]] = {
     inspect.ListType: list,

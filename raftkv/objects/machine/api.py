@@ -1,7 +1,5 @@
 """`Machine`: the class that users subclass. It adds dataclass conversion and `replicated` to `MachineBase`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Self, dataclass_transform
 

@@ -4,8 +4,6 @@ An embedded node knows whether it is cut off (`objects.cut_off`). Through a clie
 lost one, so a thread compares the state with a linearizable read every second.
 """
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from time import monotonic

@@ -6,8 +6,6 @@
   the command's name.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from dataclasses import MISSING
@@ -34,7 +32,6 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.msgpack import Decoder, Ext
 
-from raftkv.dates import datetime
 from raftkv.errors import InvalidRequest, InvalidSettings, UnknownFormat
 from raftkv.objects.machine.shapes import dropped_part, shape_of, typed_dict_paths
 from raftkv.objects.machine.state_diff import comparable
@@ -42,6 +39,7 @@ from raftkv.objects.values.nesting import MAX_DEPTH, check_depth
 from raftkv.objects.values.refusals import Unstorable, undefined_name, unsupported_note
 from raftkv.objects.values.untyped_parts import UntypedParts, encode_leaves
 from raftkv.objects.values.value_parts import plain_scalar, real_date, with_defaults
+from raftkv.support.dates import datetime
 
 _MARK: Final = "_raftkv_mark"
 

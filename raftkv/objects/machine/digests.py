@@ -7,8 +7,6 @@ Digests do not depend on the order of sets, dicts or fields, on the names of cla
 int or a float. They are part of the stored format.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping

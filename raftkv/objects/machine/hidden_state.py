@@ -6,8 +6,6 @@ A refused call stays in the journal, and every replay must refuse it again. So t
 be left to `raftkv verify machine`.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import sys

@@ -10,8 +10,6 @@ Invariants:
   more than twice the threshold.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import threading
@@ -22,8 +20,8 @@ from itertools import count
 from typing import Final, Protocol
 
 from raftkv.errors import Busy, InvalidRequest, InvariantBroken, RaftkvError, Refused, Unavailable, Uncertain
-from raftkv.events import event_logger
 from raftkv.objects.machine.journal import PURGE_REQUEST, START, EntryId, Journal
+from raftkv.support.events import event_logger
 
 Done = Callable[[object], None]
 """Callback that receives a record's outcome or an error from `raftkv.errors`."""

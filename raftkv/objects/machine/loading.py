@@ -3,15 +3,12 @@
 A class that overrides `snapshot` or `restore` has its own format, and is responsible for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import msgspec
 
 from raftkv.errors import UnknownFormat
-from raftkv.events import event_logger
 from raftkv.objects.machine.definition import MachineBase, definition_of, has_own_format
 from raftkv.objects.machine.digests import difference, digest_of
 from raftkv.objects.machine.records import Digest, TypedSaved
@@ -20,6 +17,7 @@ from raftkv.objects.machine.typed_snapshots import migration
 from raftkv.objects.machine.typed_snapshots.corrections import Corrector, HookRefused, attach_record_data
 from raftkv.objects.machine.typed_snapshots.declared_types import types_for_loading, types_for_migration
 from raftkv.objects.values.value_parts import with_defaults
+from raftkv.support.events import event_logger
 
 _events = event_logger()
 

@@ -7,8 +7,6 @@ A caller appends a *receipt*, with the effects of all calls that have none yet, 
 - A receipt that contradicts an earlier one is ignored whole. Its writer stops at the earlier one and so reports nothing.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

@@ -6,8 +6,6 @@
   the node's program while none of its processes runs.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

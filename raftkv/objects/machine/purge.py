@@ -7,8 +7,6 @@ any call history that is still there. Calls that follow the request are newer th
 A SyncObj's entries are signed, so it cannot be asked. Only what its snapshot already covers is deleted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -19,7 +17,7 @@ from raftkv.errors import RaftkvError
 from raftkv.objects.machine.journal import PURGE_REQUEST, SYNCOBJ_JOURNAL, EntryId, Journal, journals_in
 from raftkv.objects.machine.programs import has_processes
 from raftkv.objects.machine.records import Call, Control, TypedSaved
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 
 SAVE_TIMEOUT_S = 60.0
 """How long the programs have for their snapshots. It exceeds the time for which a dead one stays registered."""

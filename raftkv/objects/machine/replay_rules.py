@@ -11,8 +11,6 @@ combination of facts. The tables follow from four rules:
 4. *Only an opening machine is rewritten.* Afterwards the program has seen the state, so a difference stops it.
 """
 
-from __future__ import annotations
-
 import enum
 
 

@@ -3,8 +3,6 @@
 The plain form is used wherever it suffices, because every release reads it. Otherwise `corrections` are added.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

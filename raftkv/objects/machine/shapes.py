@@ -4,8 +4,6 @@ A shape maps paths such as ``orders[].item`` to the names of the types that may 
 a literal has a path of its own. Shapes explain why data does not decode; a different shape alone is no error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 The functions recurse into lists, tuples, dicts, sets, dataclasses, msgspec Structs and attrs classes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

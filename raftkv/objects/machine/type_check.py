@@ -4,8 +4,6 @@ A Decimal and its string have the same stored form and the same digest, so only 
 which is restored. Contents are left to the digests, because ``==`` fails for NaN and for records with ``eq=False``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import time
 from itertools import chain, compress
@@ -14,11 +12,11 @@ from typing import Any, Final
 
 from msgspec import inspect
 
-from raftkv.dates import datetime
 from raftkv.objects.machine.digests import ordered
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.time_zones import has_rules
 from raftkv.objects.values.value_parts import DICTS, SCALARS
+from raftkv.support.dates import datetime
 
 _Path = tuple[str, ...]
 """Each step is ``.name`` for a field, ``[]`` for the elements or values of a collection, or ``[key]`` for its keys."""

@@ -1,7 +1,5 @@
 """Runs an unedited PySyncObj program as `python -m raftkv.objects.syncobj`. No other module imports this one."""
 
-from __future__ import annotations
-
 from raftkv.objects.syncobj.launcher import main
 
 if __name__ == "__main__":

@@ -4,8 +4,6 @@ Until its request is complete and authenticated, a connection counts as an unaut
 peer port's limits and deadline. Anything that is not an admin request is passed to the peer protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

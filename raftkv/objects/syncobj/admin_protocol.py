@@ -10,8 +10,6 @@ Invariants:
 - The size of a message is limited both before and after decompression.
 """
 
-from __future__ import annotations
-
 import pickletools
 import secrets
 import struct

@@ -9,8 +9,6 @@ Invariants:
 - Every other attribute takes the snapshot's value, as in PySyncObj, because a method may have changed it in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

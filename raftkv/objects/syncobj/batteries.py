@@ -4,8 +4,6 @@ These are PySyncObj's own containers with two fixes: `ReplSet.pop` is determinis
 argument.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pysyncobj import SyncObjConsumer, batteries

@@ -4,8 +4,6 @@ The decorators wrap PySyncObj's and add three things: a method's exception reach
 `timeout` is honoured, and a call that times out reports whether it may have been applied.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 import threading

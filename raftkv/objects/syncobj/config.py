@@ -1,7 +1,5 @@
 """The replacement for `pysyncobj.config`."""
 
-from __future__ import annotations
-
 from pysyncobj.config import FAIL_REASON, SERIALIZER_STATE
 
 from raftkv.objects.syncobj.member import SyncObjConf

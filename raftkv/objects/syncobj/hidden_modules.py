@@ -5,8 +5,6 @@ nothing is refused in advance. This module is imported before the rest of the pa
 hidden. While Python imports the package for the launcher, it also explains a failure of that import.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable, Iterator

@@ -4,14 +4,12 @@ PySyncObj accepts any keyword, and subclasses pass their own through it. So noth
 are not reported. Values are never logged, because they may hold passwords.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import fields
 from typing import Final
 
-from raftkv.events import event_logger
 from raftkv.server.settings import Limits, NodeSettings, Tuning
+from raftkv.support.events import event_logger
 
 _BACKUP_ADVICE: Final = (
     "a SyncObj makes and restores no backups by itself; set clientAddress, and run `raftkv backup create` "

@@ -4,8 +4,6 @@ PySyncObj lets a restarted, empty node vote, which can lose acknowledged calls. 
 majority has readmitted it, so a cluster that has lost its majority does not recover by itself.
 """
 
-from __future__ import annotations
-
 from raftkv.objects.syncobj.member import ClusterStatus, MemberStatus
 
 

@@ -3,8 +3,6 @@
 The aliases are the same module objects, so it makes no difference which imports were changed.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from typing import Final

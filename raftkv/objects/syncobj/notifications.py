@@ -4,8 +4,6 @@ Programs override them to observe these events. Each tick compares the cluster w
 runs after the event and cannot prevent it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ consumer and name. The classes must therefore be unchanged since the files were 
 Journal records pickle `Left` by its qualified name, so neither the class nor this module may be renamed.
 """
 
-from __future__ import annotations
-
 import gzip
 import shutil
 import tempfile

@@ -4,15 +4,13 @@ PySyncObj's replication code does not run, so an override of one of its private 
 an override is refused, unless skipping it cannot change what the program does.
 """
 
-from __future__ import annotations
-
 import dis
 import inspect
 from collections.abc import Collection
 from typing import Final
 
 from raftkv.errors import InvalidSettings
-from raftkv.events import event_logger
+from raftkv.support.events import event_logger
 
 _LOGGING_NAMES: Final = frozenset(
     {"print", "logging", "logger", "_logger", "log", "_log", "getLogger", "__name__", "format"}

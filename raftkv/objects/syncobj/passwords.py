@@ -6,8 +6,6 @@ Invariants:
 - The previous password counts only at the start, and never after a snapshot that the current one has signed.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -16,7 +14,7 @@ from typing import Final
 from raftkv.errors import Corrupt, InvalidSettings
 from raftkv.objects.machine.journal import holds_records
 from raftkv.objects.syncobj.signed_pickle import SIGNATURE_BYTES, Signer, secret_of
-from raftkv.text.passwords import read_password
+from raftkv.support.text.passwords import read_password
 
 PASSWORD: Final = "RAFTKV_SYNCOBJ_PASSWORD"
 PASSWORD_FILE: Final = "RAFTKV_SYNCOBJ_PASSWORD_FILE"

@@ -3,8 +3,6 @@
 The node runs meanwhile, because it must take part in the import, or receive its result from another node.
 """
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import Any, Final

@@ -12,8 +12,6 @@ A record's term and a snapshot's position are appended to the pickle. Unpickling
 still reads both.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

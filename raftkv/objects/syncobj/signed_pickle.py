@@ -4,8 +4,6 @@ Each pickle is prefixed with its `Kind` and stored in a journal entry or a snaps
 cluster's secret.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import hmac

@@ -6,8 +6,6 @@ Invariants:
 - Records identify methods by name, so adding a method does not invalidate the journal.
 """
 
-from __future__ import annotations
-
 import threading
 import zlib
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ It subclasses the original only because PySyncObj's decorators and consumers che
 is never called and all its methods are overridden, so it opens no port, journal or thread.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os
@@ -24,9 +22,7 @@ from pysyncobj.node import Node, TCPNode
 from pysyncobj.syncobj import VERSION
 from pysyncobj.transport import TCPTransport, TransportNotReadyError
 
-from raftkv import polling
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, Unavailable, Uncertain
-from raftkv.events import event_logger
 from raftkv.objects.syncobj.admin import Admin, Answer
 from raftkv.objects.syncobj.admin_protocol import Words
 from raftkv.objects.syncobj.calls import AsyncResult, Callback, reason_of, replicated, replicated_sync
@@ -39,6 +35,8 @@ from raftkv.objects.syncobj.passwords import Keyring, password_of
 from raftkv.objects.syncobj.signed_pickle import Kind, pickled, secret_of
 from raftkv.objects.syncobj.state import FunctionKey, ObjectState
 from raftkv.objects.syncobj.utility_commands import check_transport, create_transport, perform
+from raftkv.support import polling
+from raftkv.support.events import event_logger
 
 __all__ = [
     "AsyncResult",

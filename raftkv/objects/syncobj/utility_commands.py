@@ -4,8 +4,6 @@ The program's transport is created, but it never listens or connects. It only ho
 replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The overlays of dicts and sets. A set is treated as a dict whose values are all empty."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from hashlib import sha256
 from typing import Any, ClassVar, Final

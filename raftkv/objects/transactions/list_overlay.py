@@ -4,8 +4,6 @@ The list consists of what the transaction has added at the front, the rest of th
 the back. Work at one end does not read the length, so a consumer does not conflict with producers.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Any, Final

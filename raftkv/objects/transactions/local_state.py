@@ -4,8 +4,6 @@ Invariant: its first read is linearizable. A node answers that from its own stat
 that was acknowledged before the transaction. So later reads may be local on any node, and the first on a sole member.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 The answer only chooses queues. It never decides whether a transaction commits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ Invariant: a write that it queues cannot fail if the read set holds and the key 
 that undo a whole script.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftkv.errors import InvalidRequest, ReplyError

@@ -1,7 +1,5 @@
 """Combines the reads of a transaction into few commands, such as one HMGET for the items of a dict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 It knows only the usual types. For any other value it says no, and `round_trip` decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import fields, is_dataclass
 from decimal import Decimal
@@ -15,9 +13,9 @@ from uuid import UUID
 
 import msgspec
 
-from raftkv.dates import date, datetime
 from raftkv.objects.values.pydantic_values import is_model_class
 from raftkv.objects.values.value_parts import SCALARS
+from raftkv.support.dates import date, datetime
 
 _COMPARED_BY_VALUE: Final = SCALARS | {bytes, date, UUID}
 _COMPARED_BY_REPR: Final = frozenset({datetime, Decimal})

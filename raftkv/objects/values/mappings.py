@@ -1,7 +1,5 @@
 """`Counter` and `OrderedDict` as declared types. They are stored as dicts; msgspec decodes them through these hooks."""
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ Decoding recurses, so without a limit a writer could store what a reader with a 
 are checked: a deeper value that is stored already stays as readable as it was.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 from typing import Final

@@ -4,8 +4,6 @@ An object that allows weak references is remembered while it lives. The others, 
 so that their ids stay unique, and only the latest are. Nothing here takes a lock, so finalizers and forks are safe.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections import deque
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The fields of the kinds of record that values and machine states may contain."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import msgspec

@@ -1,7 +1,5 @@
 """Says which part of a value cannot be stored, and what to store instead."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -11,12 +9,12 @@ from typing import Any, get_origin
 
 import msgspec
 
-from raftkv.dates import date_class
 from raftkv.errors import InvalidRequest, InvalidSettings
 from raftkv.objects.values.mappings import all_types_in
 from raftkv.objects.values.pydantic_values import fields_of, is_model
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import walk
+from raftkv.support.dates import date_class
 
 
 class Unstorable(InvalidRequest):

@@ -4,8 +4,6 @@
 docs/reference/stored-classes.md lists the tags. Decoding builds only the listed types, so it runs no stored code.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 from collections.abc import Callable, Iterable
@@ -17,11 +15,11 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from raftkv.dates import date, datetime
 from raftkv.objects.values.nesting import MAX_DEPTH
 from raftkv.objects.values.refusals import Unstorable, unsupported
 from raftkv.objects.values.time_zones import zone_name
 from raftkv.objects.values.value_parts import DICTS, plain_scalar
+from raftkv.support.dates import date, datetime
 
 PREFIX: Final = b"!"
 """No JSON text begins with this."""

@@ -1,15 +1,13 @@
 """Warns when a time is stored with its UTC offset only, so that adding days to it would ignore daylight saving time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import time
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from raftkv.dates import datetime
-from raftkv.events import event_logger
 from raftkv.objects.values.value_parts import DICTS, SCALARS, contents, walk
+from raftkv.support.dates import datetime
+from raftkv.support.events import event_logger
 
 _events: Final = event_logger()
 _warned: Final[set[object]] = set()

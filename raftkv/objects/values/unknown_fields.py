@@ -12,8 +12,6 @@ If a record with unknown fields disappears while a new one of its class appears,
 write is then refused.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

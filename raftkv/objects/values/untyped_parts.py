@@ -5,8 +5,6 @@ turns those back. What arrives equal does not count, such as an aware datetime o
 tuples, sets and records, which become lists and dicts.
 """
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Callable
 from datetime import time, timedelta
@@ -17,10 +15,10 @@ from uuid import UUID
 
 from msgspec import inspect, msgpack
 
-from raftkv.dates import date, date_class, datetime
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.refusals import Unstorable
 from raftkv.objects.values.value_parts import DICTS, SCALARS, as_stored, is_numpy_scalar, plain_scalar, types_in
+from raftkv.support.dates import date, date_class, datetime
 
 _STORED_AS_TEXT: Final = (Decimal, UUID, date, time, timedelta)
 _UNTYPED: Final = (inspect.AnyType, inspect.CustomType)

@@ -1,7 +1,5 @@
 """Relates the parts of a Python value to the parts of its JSON, for every kind of record that a value may contain."""
 
-from __future__ import annotations
-
 import builtins
 import json
 import sys
@@ -10,9 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from raftkv.dates import date, date_class, plain_date
 from raftkv.objects.values.pydantic_values import fields_of, is_model, is_root_model
 from raftkv.objects.values.record_fields import field_names
+from raftkv.support.dates import date, date_class, plain_date
 
 DICTS: Final[tuple[type[dict[Any, Any]], ...]] = (dict, getattr(builtins, "frozendict", dict))
 """Python 3.15's `frozendict` is no subclass of `dict`."""

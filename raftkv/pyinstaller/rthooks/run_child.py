@@ -1,7 +1,5 @@
 """Runs before a frozen application. If raftkv has started this process as its child, the application never runs."""
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 

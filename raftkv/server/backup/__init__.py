@@ -1,4 +1,4 @@
-"""A running node's backups. The formats and the requests to a store are in `raftkv.backup` and `raftkv.continuous`.
+"""A running node's backups. The formats and the requests to a store are in `raftkv.backup` and `raftkv.backup.continuous`.
 
 ::
 

@@ -1,7 +1,5 @@
 """How the backup's threads reach the node's event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress

@@ -11,15 +11,13 @@ PROVEN     uploader    a restore reaches that upload, and a later listing has sh
 CONFIRMED  event loop  the reply may be sent
 =========  ==========  ===========================================================================
 
-`raftkv.continuous.claims` explains why the listing must follow the upload. Only a node with `take_over` has a claim.
+`raftkv.backup.continuous.claims` explains why the listing must follow the upload. Only a node with `take_over` has a claim.
 """
-
-from __future__ import annotations
 
 import enum
 import time
 
-from raftkv.continuous.requests import Caller, CheckClaim
+from raftkv.backup.upload.requests import Caller, CheckClaim
 from raftkv.errors import Fenced
 
 

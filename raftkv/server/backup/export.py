@@ -9,8 +9,6 @@ Invariants:
 - An export ends within `SWEEP_MS` of losing its reader, because a view keeps the store from being reopened.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from contextlib import closing
 from typing import Final
@@ -18,14 +16,14 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from raftkv.backup.manifest import Source, describe_state
-from raftkv.backup.pages import read_page
+from raftkv.backup.full.manifest import Source, describe_state
+from raftkv.backup.full.pages import read_page
 from raftkv.codec.origin import Origin, origin_of
 from raftkv.errors import Busy, InvalidRequest, StorageError, Unavailable
 from raftkv.kv.store import Rows
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration
-from raftkv.replica.replica import Replica
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.storage.identity import Identity
 from raftkv.storage.state.directory import StateDirectory

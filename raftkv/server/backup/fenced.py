@@ -4,8 +4,6 @@ The node has halted, and refuses all other requests. A dedicated process waits e
 would restart it, and it would then fence a successor that is still starting.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time
@@ -13,11 +11,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from raftkv.continuous.header import Header
-from raftkv.continuous.requests import Caller, FindSuccessor
-from raftkv.continuous.successor import Successor, longest_wait_s
+from raftkv.backup.continuous.header import Header
+from raftkv.backup.continuous.successor import Successor, longest_wait_s
+from raftkv.backup.upload.requests import Caller, FindSuccessor
 from raftkv.errors import RaftkvError
-from raftkv.events import EventLogger
+from raftkv.support.events import EventLogger
 
 STOP_GRACE_S: Final = 2.0
 """How long writes still wait after a request to stop. A platform sends that as soon as the successor is ready."""

@@ -1,15 +1,13 @@
 """The full backup with which a node ends if it has `restore_if_empty` but no history, and so no continuous backup."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable
 from typing import Final
 
+from raftkv.node.replica.replica import Replica
 from raftkv.raft import Role
 from raftkv.raft.types import Entry, EntryKind
-from raftkv.replica.replica import Replica
 from raftkv.server.backup import uploader
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.schedule import BackupSchedule

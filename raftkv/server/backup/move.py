@@ -27,9 +27,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec.structs import replace
 
-from raftkv.backup.hashes import normal_forms
-from raftkv.backup.manifest import Source
-from raftkv.backup.stored_location import resolve, stored_form
+from raftkv.backup.full.manifest import Source
+from raftkv.backup.stores.hashes import normal_forms
+from raftkv.backup.stores.stored_location import resolve, stored_form
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, Refused, Unavailable, Uncertain
 from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.node.assembly import NodeAssembly
@@ -37,10 +37,10 @@ from raftkv.raft import Role
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 if TYPE_CHECKING:
-    from raftkv.continuous.worker import Worker
+    from raftkv.backup.upload.worker import Worker
 
 POLL_MS: Final = 50
 RETRY_MS: Final = 5_000
@@ -245,7 +245,7 @@ class BackupMove:
         self._runtime.call_from_thread(self._marked, marks)
 
     def _record(self, marks: _Marks, where: str, own: Source, to: str | None) -> str:
-        from raftkv.continuous.requests import RecordMove
+        from raftkv.backup.upload.requests import RecordMove
 
         if marks is not self._marks_of(self._node.settings.followed):
             raise Unavailable("the leader or the settings have changed")

@@ -1,14 +1,12 @@
-"""Refuses a data directory whose backup has writes that it lacks. `raftkv.continuous.later_runs` compares the two.
+"""Refuses a data directory whose backup has writes that it lacks. `raftkv.backup.restore.later_runs` compares the two.
 
 Invariant: the refusal advises giving up the directory only if the backup has all of its writes.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
-from raftkv.continuous.later_runs import LocalLog, find_last_write
-from raftkv.continuous.requests import Caller, FindLaterRun
+from raftkv.backup.restore.later_runs import LocalLog, find_last_write
+from raftkv.backup.upload.requests import Caller, FindLaterRun
 from raftkv.errors import BackupError
 
 

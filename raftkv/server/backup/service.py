@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from raftkv.backup.moved import WAY_OUT
-from raftkv.backup.redaction import without_password
+from raftkv.backup.history.keeper import Keeper
+from raftkv.backup.stores.moved import WAY_OUT
+from raftkv.backup.stores.redaction import without_password
 from raftkv.codec.group_messages import GroupBackup
 from raftkv.codec.status import BackupLogReport
-from raftkv.history.keeper import Keeper
 from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.node.assembly import NodeAssembly
+from raftkv.node.repair.startup import is_only_voter
 from raftkv.raft import Role
-from raftkv.recovery.startup import is_only_voter
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.export import Exports
 from raftkv.server.backup.move import BackupMove
@@ -36,7 +36,7 @@ from raftkv.storage.backup_note import note_location
 from raftkv.storage.wal.wal import Wal
 
 if TYPE_CHECKING:
-    from raftkv.continuous.worker import Worker
+    from raftkv.backup.upload.worker import Worker
     from raftkv.server.backup.last_backup import LastBackup
     from raftkv.server.backup.upkeep import LogUpkeep
     from raftkv.server.backup.uploader import LogUploader
@@ -133,7 +133,7 @@ class BackupService:
 
     def new_worker(self, where: str, is_abandoned: Callable[[], bool]) -> Worker:
         """Return a worker for requests to any location. Thread-safe."""
-        from raftkv.continuous.worker import Worker
+        from raftkv.backup.upload.worker import Worker
 
         def is_stopping() -> bool:
             return self._runtime.halted or is_abandoned()
@@ -164,7 +164,7 @@ class BackupService:
         if schedule is None or not (settings.tuning.backup_log_ms or settings.restore_if_empty):
             return
         # Imported here, so that other nodes start without this code.
-        from raftkv.continuous.header import stored_ancestors
+        from raftkv.backup.continuous.header import stored_ancestors
         from raftkv.server.backup.outdated import OutdatedCheck
         from raftkv.server.backup.upkeep import LogUpkeep
 

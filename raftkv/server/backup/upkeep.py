@@ -6,23 +6,21 @@ It shares `BackupPosition` with the uploader, which also looks for a fork before
 It also decides whether the node may upload at all: not from an outdated directory, nor without a needed passphrase.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
-from raftkv.backup.at_exit import only_child_reaches
-from raftkv.backup.manifest import Source
-from raftkv.backup.retention import name_of
-from raftkv.continuous.header import Ancestor, Header
-from raftkv.continuous.position import BackupPosition, Mark
-from raftkv.continuous.requests import Audit, CheckPlain, FindFork, Has, IsListed, Open, Preload, Prune
-from raftkv.continuous.worker import Worker
+from raftkv.backup.continuous.header import Ancestor, Header
+from raftkv.backup.full.manifest import Source
+from raftkv.backup.full.retention import name_of
+from raftkv.backup.stores.at_exit import only_child_reaches
+from raftkv.backup.upload.position import BackupPosition, Mark
+from raftkv.backup.upload.requests import Audit, CheckPlain, FindFork, Has, IsListed, Open, Preload, Prune
+from raftkv.backup.upload.worker import Worker
 from raftkv.errors import BackupError, RaftkvError
-from raftkv.replica.replica import Replica
+from raftkv.node.replica.replica import Replica
 from raftkv.server.backup.bridge import LoopBridge
 from raftkv.server.backup.outdated import OutdatedCheck
 from raftkv.server.backup.schedule import RETRY_MS, VANISHED, BackupSchedule

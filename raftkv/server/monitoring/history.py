@@ -1,14 +1,12 @@
 """`History`: the last five minutes of a node's throughput and latency, so that the live page opens with a past."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 
 from msgspec import Struct
 
-from raftkv.histogram import Histogram
-from raftkv.router.stats import CommandStatistics
+from raftkv.node.router.stats import CommandStatistics
+from raftkv.support.histogram import Histogram
 
 INTERVAL_MS: Final = 1_000
 SAMPLES: Final = 300

@@ -5,8 +5,6 @@ next waits `REST_FACTOR` times as long as the last took. A request waits at most
 previous result, so /metrics still answers while the disk hangs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import time
@@ -23,12 +21,12 @@ from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply
-from raftkv.polling import wait_for_event
-from raftkv.replica.replica import Replica
+from raftkv.node.replica.replica import Replica
 from raftkv.server.runtime import EventLoopRuntime
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.usage import used_bytes
-from raftkv.text.terminal import printable
+from raftkv.support.polling import wait_for_event
+from raftkv.support.text.terminal import printable
 
 MAX_LISTED: Final = 100
 """The most locks, and the most queues, that are listed by name. The totals cover all."""

@@ -3,14 +3,12 @@
 The metrics reference is generated from these calls, so names, help texts and labels must be literals.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftkv.codec.status import ClusterStatus
+from raftkv.node.replica.replica import Replica
+from raftkv.node.router.stats import NODE_ERROR_CODES
 from raftkv.raft.types import NodeId
-from raftkv.replica.replica import Replica
-from raftkv.router.stats import NODE_ERROR_CODES
 from raftkv.server.metric_types import Metric, counter, gauge, histogram
 from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
 from raftkv.server.settings import TICK_MS

@@ -4,8 +4,6 @@ The names of locks and queues are users' data. They appear only in /coordination
 request that `may_see_names` accepts. Everything else is open, so that probes and scrapes need no login.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

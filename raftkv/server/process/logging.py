@@ -4,8 +4,6 @@ Only a dedicated node process configures it. A program that embeds a node keeps 
 cannot be written is dropped, because a blocked or broken log must not stop the node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os
@@ -15,8 +13,8 @@ from typing import IO, Final
 
 import structlog
 
-from raftkv.events import escape_controls
 from raftkv.server.settings import NodeSettings
+from raftkv.support.events import escape_controls
 
 _CHUNK_CHARS: Final = 1_000
 """The number of characters that a writable pipe accepts without blocking."""

@@ -3,8 +3,6 @@
 A program that embeds a node keeps its own allocator settings.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

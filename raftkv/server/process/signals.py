@@ -5,8 +5,6 @@ signal stays pending and is delivered when it is unblocked. Child processes inhe
 block the signals for a node that it starts. Windows has no signal masks, and nothing is blocked there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

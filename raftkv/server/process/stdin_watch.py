@@ -4,8 +4,6 @@ The parent holds the other end of a pipe and never writes to it. However the par
 and the node reads end-of-file. This works on every system, without process groups or signals.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -7,8 +7,6 @@ The other is a node of a suspended group, which the operator resumes once it run
 without an error reports READY too, because systemd would otherwise take the end for a failure and start it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -17,7 +15,7 @@ import time
 from typing import Final, Protocol
 
 from raftkv.server.http import Check
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 
 STARTING_POLL_SECONDS: Final = 0.1
 READY_POLL_SECONDS: Final = 2.0

@@ -10,5 +10,6 @@
 - `backups`: reads how far a backup location reaches.
 - `replacement`: exchanges a directory's data for another's, and keeps the old data.
 - `descriptions`: describes a node's data for the operator.
+- `lost_voters`: decides whether the voters that a recovery cannot reach could be a cluster.
 - `absent`: finds the former members that do not take part, and makes them stop.
 """

@@ -5,8 +5,6 @@ address. Before the epoch begins, dialing finds those which the operator has ove
 and nothing else can fence them. They dial only the addresses that they know, which the new members may no longer have.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -14,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftkv.backup.manifest import Source
+from raftkv.backup.full.manifest import Source
 from raftkv.codec.handshake import OBSERVER, Hello
 from raftkv.codec.operator_requests import Describe, Description
 from raftkv.codec.recovery import Recovery

@@ -1,29 +1,27 @@
 """Reads how far a backup location reaches, for comparison with the nodes. Everything here blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
-from raftkv.backup.hashes import normal_forms
-from raftkv.backup.location import Location, disconnect, existing, limit_retries, locate, reported
-from raftkv.backup.manifest import MANIFEST_FILE, Source
-from raftkv.backup.moved import why_moved
-from raftkv.backup.redaction import redacted
-from raftkv.backup.stored_location import resolve, stored_form
-from raftkv.backup.urls import is_sftp
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.continuous.log import Log
+from raftkv.backup.continuous.rereading import choosing_again
+from raftkv.backup.full.manifest import MANIFEST_FILE, Source
+from raftkv.backup.history.protocol import Moment, Place, Time
+from raftkv.backup.restore.replay import Replay
+from raftkv.backup.restore.source import select
+from raftkv.backup.stores.hashes import normal_forms
+from raftkv.backup.stores.location import Location, disconnect, existing, limit_retries, locate, reported
+from raftkv.backup.stores.moved import why_moved
+from raftkv.backup.stores.redaction import redacted
+from raftkv.backup.stores.stored_location import resolve, stored_form
+from raftkv.backup.stores.urls import is_sftp
 from raftkv.codec.recovery import BackupChoice, Holding, Reach
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.log import Log
-from raftkv.continuous.replay import Replay
-from raftkv.continuous.rereading import choosing_again
-from raftkv.continuous.selection import select
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
-from raftkv.history.protocol import Moment, Place, Time
 from raftkv.server.recovery.survivor import SurvivorData
 from raftkv.server.settings import NodeSettings
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 
 def permitted_location(settings: NodeSettings, asked: str) -> str:

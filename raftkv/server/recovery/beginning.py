@@ -7,8 +7,6 @@ Invariants:
 - It waits for a silent node without a limit. Only a refusal, a failure or the operator ends the attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final
@@ -16,7 +14,6 @@ from typing import Final
 from raftkv.codec.operator_requests import Done, Hold
 from raftkv.codec.recovery import Plan, Reach, Recovery
 from raftkv.errors import BackupError, InvalidRequest, Unavailable, Uncertain
-from raftkv.events import EventLogger
 from raftkv.raft.types import NodeId
 from raftkv.server.operator_client import ask_node
 from raftkv.server.recovery.absent import check_all_asked
@@ -24,6 +21,7 @@ from raftkv.server.recovery.epoch import build_online
 from raftkv.server.settings import NodeSettings
 from raftkv.server.thread_pool import start_in_thread
 from raftkv.storage.disk import OsDisk
+from raftkv.support.events import EventLogger
 
 _RETRY_S: Final = 0.2
 

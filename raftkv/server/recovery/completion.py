@@ -5,8 +5,6 @@ new epoch. Every node that took part works towards that, so it survives restarts
 finds it complete records that, and the others learn it from that node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from contextlib import suppress
@@ -17,16 +15,16 @@ from msgspec.structs import replace
 from raftkv.codec.operator_requests import Description, Done, Finish, Hold
 from raftkv.codec.recovery import Recovery
 from raftkv.errors import RaftkvError, Unavailable
-from raftkv.events import EventLogger
+from raftkv.node.router.backup.waits import problem_of
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Member, NodeId
-from raftkv.router.backup.waits import problem_of
 from raftkv.server.operator_client import ask_node
 from raftkv.server.recovery.descriptions import describe_others
 from raftkv.server.recovery.record import Record, RecordFile, Stage
 from raftkv.server.settings import NodeSettings
 from raftkv.server.wiring import NodeIo
+from raftkv.support.events import EventLogger
 
 _POLL_S: Final = 0.05
 _ROUND_S: Final = 0.2

@@ -1,7 +1,5 @@
 """Describes a node's data for the operator, whether the node runs or is held, and asks other nodes for theirs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

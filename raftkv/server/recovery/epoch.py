@@ -4,8 +4,6 @@ Both sources pass through `backup.restore.build`, so that no fencing token is is
 directory changes until `commit_replacement`. Everything here blocks.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -13,19 +11,18 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raftkv.backup.archive import Progress
-from raftkv.backup.hashes import normal_forms
-from raftkv.backup.manifest import Source
-from raftkv.backup.restore import Finish, Succession, Target, build
+from raftkv.backup.continuous.rereading import choosing_again
+from raftkv.backup.full.archive import Progress
+from raftkv.backup.full.manifest import Source
+from raftkv.backup.full.unpack import Finish, Succession, Target, build
+from raftkv.backup.restore.replay import Replay, record_descent
+from raftkv.backup.stores.hashes import normal_forms
 from raftkv.codec.recovery import Plan, Recovery
-from raftkv.continuous.replay import Replay, record_descent
-from raftkv.continuous.rereading import choosing_again
 from raftkv.errors import BackupError, InvalidRequest, StorageError
-from raftkv.events import EventLogger
 from raftkv.raft.types import Configuration
-from raftkv.recovery.lost_voters import demand_for, unfenced_voters
 from raftkv.server.recovery.absent import absent_members
 from raftkv.server.recovery.backups import backup_holding, open_backup
+from raftkv.server.recovery.lost_voters import demand_for, unfenced_voters
 from raftkv.server.recovery.record import Record, Stage, store_record
 from raftkv.server.recovery.replacement import STAGING, begin_replacement
 from raftkv.server.recovery.survivor import SurvivorData, open_survivor
@@ -33,6 +30,7 @@ from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
+from raftkv.support.events import EventLogger
 
 
 @contextmanager

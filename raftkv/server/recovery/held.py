@@ -8,8 +8,6 @@ Invariants:
 - It goes back to its former epoch by itself only once `first` has answered, and no longer has the plan.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final
@@ -21,7 +19,6 @@ from raftkv.codec.operator_requests import Description
 from raftkv.codec.origin import Origin
 from raftkv.codec.recovery import Holding, Reach, Recovery
 from raftkv.errors import RaftkvError
-from raftkv.events import EventLogger
 from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.peer_host import StartingHost
 from raftkv.server.recovery.beginning import Beginning
@@ -35,6 +32,7 @@ from raftkv.server.startup.join import observe
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.start_record import load_history
+from raftkv.support.events import EventLogger
 
 _POLL_S: Final = 0.2
 

@@ -1,7 +1,5 @@
 """The file `recovery`: the last recovery in which the node has taken part, and how far the node has come."""
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -4,8 +4,6 @@ One rename commits the exchange, and `finish_replacement` completes it after a c
 old data or all of the new. The old data becomes a subdirectory `set-aside-N`, which is a complete data directory.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.server.recovery.record import remove_record

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from raftkv.backup.redaction import without_password
+from raftkv.backup.stores.redaction import without_password
 from raftkv.codec.operator_requests import (
     BackupEnd,
     DeclareLost,
@@ -31,8 +31,7 @@ from raftkv.codec.operator_requests import (
 )
 from raftkv.codec.recovery import Plan, Recovery, Seen
 from raftkv.errors import BackupError, DiskFull, InvalidRequest, Unavailable
-from raftkv.events import EventLogger
-from raftkv.membership.join import is_committed_member
+from raftkv.node.membership.join import is_committed_member
 from raftkv.raft.types import EntryId
 from raftkv.server.operator_requests import OperatorRequests
 from raftkv.server.recovery.absent import dial_absent
@@ -44,6 +43,7 @@ from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import DataDirectory
 from raftkv.server.thread_pool import start_in_thread
 from raftkv.server.wiring import NodeIo
+from raftkv.support.events import EventLogger
 
 if TYPE_CHECKING:
     from raftkv.server.recovery.held import HeldPhase

@@ -4,8 +4,6 @@ Without a majority, Raft cannot decide anything, so an operator declares this da
 that the node never received are lost, and unacknowledged entries that it holds take effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
@@ -14,21 +12,20 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftkv.backup.archive import Progress
-from raftkv.backup.location import no_warning
-from raftkv.backup.manifest import describe_state
+from raftkv.backup.full.archive import Progress
+from raftkv.backup.full.manifest import describe_state
+from raftkv.backup.history.archive import DIRECTORY as PAST_PATH
+from raftkv.backup.history.protocol import Place
+from raftkv.backup.history.replay import apply_up_to
+from raftkv.backup.history.spans import Record
+from raftkv.backup.stores.location import no_warning
 from raftkv.codec.recovery import Holding, Reach
 from raftkv.errors import Corrupt, InvalidRequest, LogCorrupt
-from raftkv.events import EventLogger
-from raftkv.history.archive import DIRECTORY as PAST_PATH
-from raftkv.history.protocol import Place
-from raftkv.history.replay import apply_up_to
-from raftkv.history.spans import Record
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.store import Store
+from raftkv.node.repair.fork import INTENT_PATH
+from raftkv.node.repair.startup import open_corrupt_log, open_log, open_state, snapshot_meta_of, stored_state
 from raftkv.raft.types import Configuration, EntryId, Index, NodeId, Stored
-from raftkv.recovery.fork import INTENT_PATH
-from raftkv.recovery.startup import open_corrupt_log, open_log, open_state, snapshot_meta_of, stored_state
 from raftkv.server.recovery.descriptions import holding_of
 from raftkv.server.recovery.replacement import finish_replacement, is_replaced
 from raftkv.server.startup.data_directory import WAL_SETTINGS
@@ -39,6 +36,7 @@ from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine
 from raftkv.storage.wal.corrupt_log import CorruptEntry
 from raftkv.storage.wal.wal import Wal
+from raftkv.support.events import EventLogger
 
 _READ_BYTES: Final = 1 << 20
 

@@ -8,15 +8,13 @@ Invariants:
 - It is moved to a hidden subdirectory. That is deleted at the next start, but never if it was written without `take_over`.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from contextlib import closing, suppress
 from typing import Final
 
-from raftkv.continuous.catalog import short_id
-from raftkv.continuous.replay import Replay
+from raftkv.backup.continuous.catalog import short_id
+from raftkv.backup.restore.replay import Replay
 from raftkv.errors import InvalidSettings, RaftkvError
 from raftkv.server.startup.moving import is_node_data
 from raftkv.storage.damaged import NOTE_PATH, STATE_PATH

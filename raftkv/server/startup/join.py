@@ -4,8 +4,6 @@ A joining node first has to learn the cluster's id. It asks a contact with a han
 `raftkv.codec.handshake`), and retries until it gets an answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets
@@ -21,10 +19,8 @@ from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, NONCE_BYTES, OBSERVER, PROTOCOL_VERSION, Handshake, Hello
 from raftkv.codec.meeting import Side, refusal_of
 from raftkv.errors import InvalidSettings, ProtocolError
-from raftkv.events import EventLogger
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import reach
-from raftkv.polling import wait_for_event
 from raftkv.raft.types import HardState, Incarnation, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.tls import NodeTls
@@ -32,6 +28,8 @@ from raftkv.server.tls_port import dial_peer
 from raftkv.storage.disk import Disk, OsDisk
 from raftkv.storage.identity import Identity, cluster_id, random_incarnation, read_identity, replace_identity
 from raftkv.storage.wal.hard_state import HardStateSlot, inspect_hard_state
+from raftkv.support.events import EventLogger
+from raftkv.support.polling import wait_for_event
 
 INQUIRY_SECONDS: Final = 3.0
 CONNECT_SECONDS: Final = 2.0

@@ -3,8 +3,6 @@
 No node starts without its log. An incomplete state is rebuilt, unless it is the only copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
@@ -12,8 +10,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from raftkv.errors import InvalidSettings, StorageError
-from raftkv.recovery.fork import INTENT_PATH
-from raftkv.recovery.startup import ONLY_COPY_ADVICE, is_only_voter
+from raftkv.node.repair.fork import INTENT_PATH
+from raftkv.node.repair.startup import ONLY_COPY_ADVICE, is_only_voter
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.server.startup.moving import LEAVING_PATH
 from raftkv.storage.disk import Disk, OsDisk

@@ -3,8 +3,6 @@
 Names are unique only within a group, so a node is recognized by its name together with its peer address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
@@ -12,12 +10,12 @@ from typing import Final
 
 from raftkv.codec.handshake import MAX_REFERRAL, Hello
 from raftkv.errors import InvalidSettings, ProtocolError
-from raftkv.events import EventLogger
 from raftkv.kv.shards.state import ShardState
+from raftkv.node.shards.former_members import present_members
 from raftkv.raft.types import Member
 from raftkv.server.settings import Address, Contacts, NodeSettings
 from raftkv.server.startup.join import INQUIRY_SECONDS, PAUSE_SECONDS, find_cluster, inquire
-from raftkv.shards.former_members import present_members
+from raftkv.support.events import EventLogger
 
 UNDECIDED: Final = "?"
 """The referral from a node that has no state yet, and so cannot know the caller's group. The caller asks again."""

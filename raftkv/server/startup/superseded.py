@@ -4,14 +4,12 @@ Without the mark, a majority of such nodes would serve again whenever they start
 writes that they acknowledged would be lost.
 """
 
-from __future__ import annotations
-
 from raftkv.errors import StorageError
-from raftkv.events import EventLogger
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import read_identity
 from raftkv.storage.restore_marks import SUPERSEDED_PATH, load_mark, store_mark
+from raftkv.support.events import EventLogger
 
 
 def mark_superseded(disk: Disk, cluster_id: bytes, reason: str, events: EventLogger) -> None:

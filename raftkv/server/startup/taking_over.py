@@ -1,15 +1,13 @@
 """The automatic restore of a node that has `take_over`, or had it in its last run. It replaces the directory's data."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 
-from raftkv.backup.location import Location
-from raftkv.backup.manifest import Source
-from raftkv.continuous.replay import record_descent
-from raftkv.continuous.successor import longest_wait_s
-from raftkv.continuous.takeover import Takeover, may_continue
+from raftkv.backup.continuous.successor import longest_wait_s
+from raftkv.backup.full.manifest import Source
+from raftkv.backup.restore.replay import record_descent
+from raftkv.backup.restore.takeover import Takeover, may_continue
+from raftkv.backup.stores.location import Location
 from raftkv.errors import Fenced
 from raftkv.kv.store import Rows
 from raftkv.server.startup.earlier_data import EarlierData

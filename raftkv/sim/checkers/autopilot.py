@@ -6,14 +6,12 @@
 - A leader keeps its role for at least `move_after_ms` before the autopilot transfers it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
 from raftkv.codec.status import Step
-from raftkv.membership.attendance import MISSING_MS
-from raftkv.membership.autopilot import DEMOTE, LEAD, Autopilot, AutopilotSettings
+from raftkv.node.membership.attendance import MISSING_MS
+from raftkv.node.membership.autopilot import DEMOTE, LEAD, Autopilot, AutopilotSettings
 from raftkv.raft import Raft, Role
 from raftkv.raft.messages import AppendResponse, HeartbeatResponse
 from raftkv.raft.types import NodeId

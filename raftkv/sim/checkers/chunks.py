@@ -1,7 +1,5 @@
 """Checks that the chunks in a store are exactly those of its strings."""
 
-from __future__ import annotations
-
 from raftkv.kv.databases import SPACES
 from raftkv.kv.encoding import CHUNKED_STRING, COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, decode_value
 from raftkv.kv.store import Rows

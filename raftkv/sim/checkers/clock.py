@@ -9,8 +9,6 @@ Both hold to 0.5 s, beyond what no node can know: how late a report is, and how 
 checker measures those errors in each run, so a run without such faults gets no allowance for them.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable
@@ -23,8 +21,8 @@ from raftkv.kv.batch import WallOffsets, decode_batch
 from raftkv.kv.log_clock import LogClock
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.kv.wall_clocks import FILTER_MS, ClockReport
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.types import EntryId, Index, NodeId, Term
-from raftkv.replica.replica import Replica
 from raftkv.sim.trace import Violation
 
 MAX_RATE_RATIO: Final = 1.6

@@ -9,8 +9,6 @@ Only a node that has miscalculated may be quarantined, and replicas may be repor
 miscalculated.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.raft.types import NodeId

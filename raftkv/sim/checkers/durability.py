@@ -8,17 +8,15 @@ A node that was wiped, or whose log tail is uncertain, is exempt from checks of 
 checker only observes.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.leader import Leader
 from raftkv.raft.messages import AppendResponse, HeartbeatResponse, Message, PreVoteResponse, Vote, VoteResponse
 from raftkv.raft.node import Raft
 from raftkv.raft.progress import PROBE, Progress
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, HardState, Incarnation, Index, NodeId, Term
-from raftkv.replica.replica import Replica
 from raftkv.sim.quorum import is_quorum
 from raftkv.sim.trace import Violation
 from raftkv.storage.wal.wal import Wal

@@ -5,8 +5,6 @@ own durable log), who leads (one node per term, holding all committed entries), 
 after every event. It also feeds the other checkers and the model. It never changes a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import itemgetter
 from typing import Protocol
@@ -18,12 +16,12 @@ from raftkv.kv.batch import decode_batch
 from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.state_machine import Position
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.messages import AppendResponse, Message, SnapshotRequest, Vote, VoteResponse
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, EntryKind, Incarnation, Index, Member, NodeId, Term
-from raftkv.replica.replica import Replica
 from raftkv.sim.checkers.clock import ClockChecker
 from raftkv.sim.checkers.divergence import DivergenceChecker
 from raftkv.sim.checkers.durability import DurabilityChecker

@@ -4,8 +4,6 @@
 - It does not promote the node afterwards.
 """
 
-from __future__ import annotations
-
 from raftkv.codec.peer_messages import LeaveResponse
 from raftkv.raft import Raft, Role
 from raftkv.raft.membership import View

@@ -11,8 +11,6 @@ are independent (locality), so each key is checked separately.
 The checker knows nothing about nodes or logs. It sees only the results that clients received, and when.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar

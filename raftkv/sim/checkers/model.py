@@ -8,8 +8,6 @@ Most writes carry a unique *tag*: the value that they set, or a second, nonexist
 where in the log a write took effect, and that it did so only once. A transaction has one tag, in its last command.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ A hash is a frozen set of (field, value) pairs, and a set is a frozen set of its
 it to `WRITES` or `READS`, and to `CHOICES` in `sim.workloads.hashes_and_sets`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

@@ -19,8 +19,6 @@ those when they learn them, which is before they can use them.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Databases in the model: a key of database n > 0 is the key ``name@n`` of the model's single keyspace."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import structs

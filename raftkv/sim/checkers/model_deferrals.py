@@ -6,8 +6,6 @@ A separate state machine therefore applies the log, and the model takes only tho
 Order, effects and replies are still checked independently.
 """
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The model of the one library that simulated clients load, call and flush (`sim.env.interpreter.LIBRARY`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.kv.commands.functions import NO_FUNCTION, CallFunction, FlushLibraries, LoadLibraries

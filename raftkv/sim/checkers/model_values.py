@@ -1,7 +1,5 @@
 """Immutable, comparable values of keys, as the model stores them and as replies are converted to them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

@@ -1,14 +1,12 @@
 """Checks that each popped element reaches its client, unless that connection ended or the outcome was lost."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 from raftkv.kv.replies import Failure
 from raftkv.kv.sessions import FORGOTTEN
-from raftkv.router.replicated.abandoned_scripts import RESENT
-from raftkv.router.replicated.session import LOST
+from raftkv.node.router.replicated.abandoned_scripts import RESENT
+from raftkv.node.router.replicated.session import LOST
 from raftkv.sim.trace import Violation
 
 

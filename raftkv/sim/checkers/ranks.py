@@ -1,7 +1,5 @@
 """Checks the rank indexes of sorted sets against their order rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@
 - The node does not stop as leader while another voter is connected.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Checks the machine versions in the committed log against the releases and settings of the simulated machines."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from raftkv.kv.cluster_settings import ClusterSettings

@@ -8,8 +8,6 @@ One operation is missing, because the model store has a single file where RocksD
 snapshot for a newer one.
 """
 
-from __future__ import annotations
-
 import enum
 import functools
 import re

@@ -4,8 +4,6 @@ A simulation says something about a hazard only if the dangerous situation arose
 these situations from outside the product. A hazard whose count stays at 0 is not covered.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -4,8 +4,6 @@
 clients report everything else to `Probes`. `sim.coverage.hazards` describes the situations.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -13,6 +11,7 @@ from typing import Final
 
 from raftkv.codec.peer_messages import ForwardWrites
 from raftkv.kv.state_machine import KvMachine
+from raftkv.node.replica.replica import Replica
 from raftkv.raft.config import Config
 from raftkv.raft.follower import Follower
 from raftkv.raft.leader import Leader
@@ -32,7 +31,6 @@ from raftkv.raft.node import Raft
 from raftkv.raft.progress import PROBE
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, Incarnation, Index, NodeId, SnapshotMeta, Stored, Term
-from raftkv.replica.replica import Replica
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore

@@ -4,16 +4,14 @@ Sizes are about 1/256 of a real node's. As with TCP, a hang-up follows the unrea
 that input fits the receive buffer. Replies are not decoded: workloads observe them as they leave the router.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
 from raftkv.codec.resp import encode_replies
-from raftkv.router.overload.input_budget import InputBudget
-from raftkv.router.overload.limits import SWEEP_MS
-from raftkv.router.overload.read_throttle import ReadThrottle
+from raftkv.node.router.overload.input_budget import InputBudget
+from raftkv.node.router.overload.limits import SWEEP_MS
+from raftkv.node.router.overload.read_throttle import ReadThrottle
 from raftkv.server.client_connection import ClientConnection, ClientConnections, RequestSink
 from raftkv.server.settings import Limits
 

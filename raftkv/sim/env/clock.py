@@ -4,8 +4,6 @@ Time is an integer number of microseconds, and jumps from one event to the next.
 order in which they were scheduled.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 

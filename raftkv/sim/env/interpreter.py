@@ -1,7 +1,5 @@
 """A deterministic stand-in for the Lua process. It knows the few scripts that the simulated clients send."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

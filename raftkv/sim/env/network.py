@@ -20,8 +20,6 @@ reconnections. These are the Raft core's messages, which must not rely on any gu
 `_Link` mirrors the real transport's bookkeeping for one peer.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """A faster `random.Random` that draws the same numbers."""
 
-from __future__ import annotations
-
 import random
 
 

@@ -7,8 +7,6 @@ own, and possibly all, but never a batch in the middle. The model can also refus
 Its costs grow with the number of rows, so it is unfit for production.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 from collections.abc import Callable, Iterator

@@ -6,8 +6,6 @@ advance. A full disk is reported and retried while the writes stay queued. After
 written and only that error is reported.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 

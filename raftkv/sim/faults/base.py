@@ -5,8 +5,6 @@ directory, its state, or possibly the tail of its log. At most a minority is imp
 acknowledged survives on another node. When the membership changes, `sim.faults.budget` defines that minority.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable

@@ -5,8 +5,6 @@ these, and both halves of a joint one, must keep an intact majority. That must s
 voters, because the leader may promote one before it notices that the node has lost data.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

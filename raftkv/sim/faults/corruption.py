@@ -1,7 +1,5 @@
 """Finds the places in a simulated node's WAL where corruption may be injected."""
 
-from __future__ import annotations
-
 from raftkv.codec.wal_record import RECORD_HEADER_BYTES, RecordType
 from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.wal.manifest import load_manifest

@@ -5,8 +5,6 @@ or a snapshot in transit by itself. If it refuses to start, the simulated operat
 directory is moved away and the node restarts with an empty one.
 """
 
-from __future__ import annotations
-
 import random
 
 from raftkv.errors import StorageError

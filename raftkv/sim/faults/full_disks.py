@@ -5,13 +5,11 @@ and the node must get a state again although its disk does not grow. That holds 
 and with only a bare majority of the nodes.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.replica.state_drop import DROPPED
+from raftkv.node.replica.state_drop import DROPPED
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.faults.scheduler import FaultScheduler
 from raftkv.sim.liveness import RECOVERY_TIMEOUT_MS

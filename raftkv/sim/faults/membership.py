@@ -5,8 +5,6 @@ new configuration keeps an intact quorum (`sim.faults.budget`). The machine of a
 join reuses it with the same name and an empty directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Temporary faults of network links. Faults of single messages are in `sim.env.network`."""
 
-from __future__ import annotations
-
 import random
 
 from raftkv.raft.types import NodeId

@@ -4,8 +4,6 @@ The seed and a fault's number name the random streams from which that fault draw
 out some faults therefore changes nothing about the others, which lets `sim.shrink` reduce a failing plan.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Faults of processes, machines and clocks, and operator actions at inconvenient times."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@ have fast disks. Every other node stays dead, partitioned, paused or slow. The s
 membership changes, the core is a quorum in every configuration that may still be used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import combinations
 from random import Random

@@ -1,7 +1,5 @@
 """Operators who change the stored settings at the same time, in a cluster where one node has odd backup settings."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from typing import Final

@@ -5,8 +5,6 @@ back only a member that holds the version, and only while the cluster is not pas
 version is stopped for its upgrade, so the new release starts from an old log, and its migrations meet the faults.
 """
 
-from __future__ import annotations
-
 import random
 
 from raftkv.kv.versions import MACHINE_VERSION, OLDEST_LIVE_VERSION

@@ -23,8 +23,6 @@ reads by heartbeats or leases, requested leadership transfers, CheckQuorum, unce
 message sizes, and hung disks. The simulator and the golden traces cover those.
 """
 
-from __future__ import annotations
-
 import time
 from array import array
 from collections.abc import Iterator, Sequence

@@ -8,8 +8,6 @@ reads.
 A core cannot be frozen in the middle of a method call, or while it takes its configuration from a pending snapshot.
 """
 
-from __future__ import annotations
-
 import enum
 import random
 from collections import Counter, deque

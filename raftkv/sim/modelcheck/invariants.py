@@ -4,8 +4,6 @@
 survives crashes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct

@@ -8,8 +8,6 @@ applied at once.
 history. It checks the invariants of a single node; those between nodes are in `invariants`.
 """
 
-from __future__ import annotations
-
 import enum
 from contextlib import suppress
 

@@ -7,8 +7,6 @@ duplicates. An answer must cover every entry that any node had committed when th
 A set of requests is an integer with one bit per request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ contain that node state. Values are numbered in order of discovery, which makes 
 messages is an integer with one bit per message number.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import asdict
 

@@ -5,8 +5,6 @@ repeats it at the same group until it gets a logged reply. A refusal or a redire
 out of the history, and so is a transaction across two slots.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter

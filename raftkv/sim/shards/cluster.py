@@ -5,8 +5,6 @@ replaces wiped nodes, and after an abort lets the standbys join again. Once the 
 sweeps must end, and the clients' history must be linearizable.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from functools import partial
@@ -32,7 +30,7 @@ from raftkv.sim.shards.clients import Clients
 from raftkv.sim.shards.groups import GroupChecker, GroupNode, Groups
 from raftkv.sim.swarm import draw_steady_swarm
 from raftkv.sim.trace import Trace, Violation
-from raftkv.slots import SLOTS, routing_slot
+from raftkv.support.slots import SLOTS, routing_slot
 
 _FOUNDERS: Final = ("n1", "n2", "n3")
 _STANDBYS: Final = ("n4", "n5", "n6")

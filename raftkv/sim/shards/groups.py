@@ -1,7 +1,5 @@
 """The groups of a simulated cluster. They share the time and the network, and each has its own log and checker."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 
@@ -9,8 +7,8 @@ from msgspec.structs import replace
 
 from raftkv.codec.group_messages import GroupMessage, decode_group_message, encode_group_message
 from raftkv.kv.shards.state import Attempt, Phase, ShardState
+from raftkv.node.repair.fork import FIRST_ENTRIES, INTENT_PATH, child_cluster_id, load_intent, record_intent
 from raftkv.raft.types import EntryKind, Index, Member, NodeId, Term
-from raftkv.recovery.fork import FIRST_ENTRIES, INTENT_PATH, child_cluster_id, load_intent, record_intent
 from raftkv.sim.checkers.invariants import CheckedNode, ClusterChecker
 from raftkv.sim.env.disk import Survival
 from raftkv.sim.environment import World

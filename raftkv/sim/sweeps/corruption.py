@@ -8,8 +8,6 @@ some node. In no case may a committed entry be lost, or a node serve without it.
 The nodes are the simulator's: production code on simulated disks.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Sequence
 
@@ -20,11 +18,11 @@ from raftkv.errors import Corrupt
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.replies import Reply
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.raft.config import Config
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Index, Member, NodeId
-from raftkv.replica.interfaces import ReplicaSettings
 from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.cluster import capture_logs
 from raftkv.sim.env.clock import Schedule

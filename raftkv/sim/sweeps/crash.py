@@ -10,8 +10,6 @@ that the node did not rely on data that was only in the page cache. For the smal
 recovery is crashed as well.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 

@@ -5,16 +5,13 @@ be wholly the parent's standby or wholly the child's voter, and never the first 
 that, so only its disk is simulated.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from functools import partial
 from typing import Final
 
-from raftkv.codec.history import PeerMemory
+from raftkv.codec.old_copy import PeerMemory
 from raftkv.errors import StorageError
-from raftkv.events import event_logger
 from raftkv.kv.batch import FORMAT_VERSION, Batch, SessionBatch, encode_batch
 from raftkv.kv.commands.strings import Set
 from raftkv.kv.commands.table import encode_commands
@@ -22,13 +19,13 @@ from raftkv.kv.shards.state import GroupMember
 from raftkv.kv.shards.steps import Abort, Cut, Enable, Step
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.node.repair import fork
+from raftkv.node.repair.startup import open_log, open_state, snapshot_meta_of, stored_state
+from raftkv.node.replica.applier import apply_entry
 from raftkv.raft import Raft
 from raftkv.raft.config import Config
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, Entry, EntryKind, HardState, Member
-from raftkv.recovery import fork
-from raftkv.recovery.startup import open_log, open_state, snapshot_meta_of, stored_state
-from raftkv.replica.applier import apply_entry
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.sim.sweeps.harness import TUNING, DiskTrace, Fault
@@ -37,6 +34,7 @@ from raftkv.storage.identity import Identity, create_identity, load_identity
 from raftkv.storage.start_record import History, load_history, store_history
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.wal.wal import LogWrite, Wal
+from raftkv.support.events import event_logger
 
 MEMBERS: Final = tuple(Member(f"n{number}", number, f"n{number}:7000") for number in (1, 2, 3))
 STANDBYS: Final = ("n2", "n3")

@@ -5,8 +5,6 @@ is *swept*: a fault hits a chosen operation of its disk. If the node dies, it is
 service manager would do. Each step of a script waits for its result, up to a timeout, whatever happens meanwhile.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable
@@ -16,11 +14,11 @@ from msgspec import Struct
 from raftkv.errors import StorageError
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.node.router.interfaces import RouterSettings
 from raftkv.raft.config import Config
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Member, NodeId
-from raftkv.replica.interfaces import ReplicaSettings
-from raftkv.router.interfaces import RouterSettings
 from raftkv.sim.checkers.invariants import ClusterChecker
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.disk import Survival

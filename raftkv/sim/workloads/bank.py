@@ -6,8 +6,6 @@ reads all accounts in one transaction and checks the total. Each transaction end
 key that identifies it to the model.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final

@@ -9,8 +9,6 @@ connects again. A cached value must be one that the key has had:
 The time for which a node is paused does not count, because it can send nothing then.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Sequence

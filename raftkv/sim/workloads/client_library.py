@@ -18,8 +18,6 @@ All programs push to one queue and pop from it with BLPOP. Each element is deliv
 popped but not delivered must be explained by a call with an uncertain outcome.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Protocol

@@ -18,8 +18,6 @@ to another. Replies are checked at the moment they leave the node:
 - A transaction is atomic and replies as the model does. The total of all accounts stays 0 (`sim.workloads.bank`).
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Collection

@@ -8,8 +8,6 @@ checks what must eventually happen:
 - Every task commits or fails with its parents, the counters that tasks raise add up to their number, and every watcher receives the last event.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Holders and workers never look at their own lease's deadline. After a pause they
 and only the cluster can stop them.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 The last argument of each write is its unique *tag*: a value, a new member, or a name that does not exist.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

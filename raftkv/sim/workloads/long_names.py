@@ -3,8 +3,6 @@
 The threshold is a machine rule, so the names have their real length. There are few of them, to keep the state small.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -8,8 +8,6 @@ events. The check requires:
 - At the end, a subscriber that is still connected has received the last one.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final

@@ -4,8 +4,6 @@ A program yields a number of microseconds to sleep, or a `Call`, and receives th
 one program on its own connection, and moves to another node when its node fails or takes too long.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass

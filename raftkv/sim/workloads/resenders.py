@@ -12,8 +12,6 @@ long as it takes. The checks are:
 - No request stays in its socket after the burst.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final
@@ -21,7 +19,7 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.kv.replies import OK, Failure, Reply
-from raftkv.router.overload.departures import ABANDONED
+from raftkv.node.router.overload.departures import ABANDONED
 from raftkv.sim.checkers.model import TAG, Model
 from raftkv.sim.env.client_port import Socket
 from raftkv.sim.env.clock import Schedule

@@ -1,7 +1,5 @@
 """What the handlers of an application add to the one connection that they share."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -8,15 +8,13 @@ nodes. The check requires:
   the subscription. The last messages of a process that died may be lost silently.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final
 
 from raftkv.kv.replies import Pushes, Reply
+from raftkv.node.router.pubsub.broadcast import MARKER_INTERVAL_MS
 from raftkv.raft.types import NodeId
-from raftkv.router.pubsub.broadcast import MARKER_INTERVAL_MS
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import Replies, SimNode
 from raftkv.sim.trace import Violation

@@ -7,8 +7,6 @@ The user may write no key. The check requires:
 - In the healed cluster, no node calls an acknowledged password wrong.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final

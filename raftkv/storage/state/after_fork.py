@@ -5,8 +5,6 @@ the variables without the threads, so its first flush would wait forever. It the
 extension module, which starts with new variables.
 """
 
-from __future__ import annotations
-
 import importlib.machinery
 import importlib.util
 import os
@@ -16,8 +14,8 @@ from pathlib import Path
 from types import ModuleType
 
 from raftkv.errors import StorageError
-from raftkv.native import memory_file, skip_exit_handlers
 from raftkv.storage.state.binding import require_rocksdb
+from raftkv.support.native import memory_file, skip_exit_handlers
 
 _EXTENSION = "rocksdict.rocksdict"
 _current: ModuleType | None = None

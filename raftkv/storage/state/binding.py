@@ -4,8 +4,6 @@ Every module can be imported without it. Code that starts a node or opens a stat
 creates a file or a process.
 """
 
-from __future__ import annotations
-
 import sys
 from importlib.util import find_spec
 

@@ -8,8 +8,6 @@ Only opening that copy, to check it and read its position, holds the GIL: for up
 MANIFEST begins at 1 MiB (1 KiB per file in a larger store) and after a purge.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

@@ -13,8 +13,6 @@ This is local to a node, and no result depends on it. `storage.state.rocksdb` de
 locking.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from operator import itemgetter
 from typing import Final, NamedTuple

@@ -24,8 +24,6 @@ The replica decides when to create, send or install a checkpoint. All file acces
 engine's own.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Sequence

@@ -5,14 +5,12 @@ static tables by the time a node closes. A flush would then wait forever, and so
 needed, because the next start replays the log. Other calls may crash, so uWSGI is made to finalize Python earlier.
 """
 
-from __future__ import annotations
-
 import atexit
 from typing import Any, Final
 from weakref import WeakSet
 
-from raftkv.forks import per_process
-from raftkv.native import exit_time, finalize_uwsgi_first, keep_forever
+from raftkv.support.forks import per_process
+from raftkv.support.native import exit_time, finalize_uwsgi_first, keep_forever
 
 _stores: Final[WeakSet[object]] = WeakSet()
 

@@ -1,7 +1,5 @@
 """Remembers key ranges in which a view has no rows, so that it steps over the deleted rows in each only once."""
 
-from __future__ import annotations
-
 from bisect import bisect_right, insort
 from operator import itemgetter
 from typing import Final

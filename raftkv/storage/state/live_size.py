@@ -4,8 +4,6 @@ Only a compaction of everything shows how much is live. One is due shortly befor
 the last one found the quota nearly used, the store may exceed it by some *slack* while the next one runs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 COMPACT_AT: Final = 0.95

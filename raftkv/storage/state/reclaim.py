@@ -47,7 +47,7 @@ from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.blob_files import FILE_BYTES, BlobFile, collect_oldest, list_blob_files
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.live_size import LiveSize
-from raftkv.threads import NodeThread
+from raftkv.support.threads import NodeThread
 
 if TYPE_CHECKING:
     import rocksdict

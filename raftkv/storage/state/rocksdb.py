@@ -23,8 +23,6 @@ The code relies on these observed properties of rocksdict 0.3.29:
 - Errors are plain `Exception`s that carry RocksDB's message.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -42,12 +40,10 @@ from typing import Any, Final, Literal, TypeVar, cast
 
 from msgspec import Struct
 
-from raftkv import polling
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
 from raftkv.kv.store import ROW_KEYS, Part, Ranges, Writes
-from raftkv.native import keep_forever
 from raftkv.storage.descriptors import StoreLacksDescriptors, is_shortage
 from raftkv.storage.disk import temp_directory
 from raftkv.storage.state import blob_files, checkpoints, exit_handlers
@@ -57,7 +53,9 @@ from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 from raftkv.storage.state.gaps import Gaps
 from raftkv.storage.state.reclaim import Reclaimer
 from raftkv.storage.state.row_counts import RowCounts
-from raftkv.threads import current
+from raftkv.support import polling
+from raftkv.support.native import keep_forever
+from raftkv.support.threads import current
 
 with contextlib.suppress(ModuleNotFoundError):  # opening a store reports it
     import rocksdict
@@ -78,7 +76,7 @@ _MAX_SKIPPED: Final = 8
 """A scan that meets more deleted or overwritten rows than this in succession remembers what it finds from there on."""
 
 _MAX_SKIPPED_LOCALLY: Final = 64
-"""A local read (see `raftkv.threads`) that meets more than this fails, and the node serves it instead."""
+"""A local read (see `raftkv.support.threads`) that meets more than this fails, and the node serves it instead."""
 
 _MISSES_PER_GAP: Final = 8
 """Finding the ends of a gap costs two seeks, so a view does that only once for this many reads that found nothing."""

@@ -5,8 +5,6 @@ changes in that range. The count is dropped once those lookups have cost about a
 clients never count pays nothing, and no node pays much more than twice the cost of counting each time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

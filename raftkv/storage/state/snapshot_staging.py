@@ -17,8 +17,6 @@ file is synced, and after any other disk error.
 `raftkv.storage.state.directory` decides which snapshot is staged, and installs it. The replica fetches the data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import struct

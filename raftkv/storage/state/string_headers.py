@@ -8,8 +8,6 @@ The cache takes 8 MiB, for about 30,000 rows, and serves `EXISTS`, `TYPE`, `TTL`
 expiry. Limits on writes ignore it, because it differs between replicas.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final

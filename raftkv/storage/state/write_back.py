@@ -13,7 +13,7 @@ Invariants:
 - A row in the read cache is current. Forgetting it is always safe.
 - Dirty rows are never changed while a scan or a view holds them: the writer continues with a copy.
 - These hold even if a signal handler raises during a read, as it may in the main thread of an embedding program.
-- A local read (see `raftkv.threads`) takes no lock and changes none of the above. It has caches of its own, and may
+- A local read (see `raftkv.support.threads`) takes no lock and changes none of the above. It has caches of its own, and may
   return anything if it overlaps a write, because `server.local_reads` then discards it.
 
 When the cache drains, and why:
@@ -38,8 +38,6 @@ Rows that were recently read or written are kept for lookups in up to 16 MiB. Th
 at a range deletion.
 """
 
-from __future__ import annotations
-
 import threading
 import weakref
 from bisect import bisect_left, insort
@@ -57,7 +55,7 @@ from raftkv.kv.encoding import ELEMENTS
 from raftkv.kv.store import Head, Ranges, Rows, Store, View, Writes
 from raftkv.storage.state.directory import Engine
 from raftkv.storage.state.string_headers import StringHeaders
-from raftkv.threads import current
+from raftkv.support.threads import current
 
 _Row = tuple[bytes, bytes]
 

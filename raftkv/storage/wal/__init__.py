@@ -3,7 +3,7 @@
 The log is a sequence of preallocated *segment* files, listed in a *manifest*. Each write appends one *batch* of
 checksummed records with a single fsync. Entries are never modified in place: overwriting an index appends a new record,
 and compaction removes whole segments. When the writer is idle it appends a *seal*, which lets recovery distinguish a
-corrupt last batch from a torn one. `raftkv.codec.wal_record` defines the format, and `raftkv.storage.recovery_rules`
+corrupt last batch from a torn one. `raftkv.codec.wal_record` defines the format, and `raftkv.storage.repair_rules`
 the rules of recovery.
 
 Modules

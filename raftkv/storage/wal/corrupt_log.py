@@ -12,10 +12,8 @@ There are four repairs. Each is atomic or safe to interrupt:
   first corrupt batch, and its tail is marked uncertain up to its former end.
 
 No other part of the log is modified. The log counts as repaired only after `Wal.open` has verified all of it again.
-`raftkv.recovery.log_repair` chooses among the repairs.
+`raftkv.node.repair.log_repair` chooses among the repairs.
 """
-
-from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping

@@ -14,8 +14,6 @@ Opening the file first rewrites the newest state to both slots, because after a 
 state that is not on the disk. The file is preallocated, so a change never needs free space.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec
@@ -25,7 +23,7 @@ from raftkv.codec.envelope import ENVELOPE_BYTES, Damaged, UnknownVersion, unwra
 from raftkv.errors import Corrupt, InvalidRequest, StorageError
 from raftkv.raft.types import HardState
 from raftkv.storage.disk import Disk, File, TolerantReader
-from raftkv.storage.recovery_rules import RECOVERY_ADVICE, FileStatus, SlotsAction, decide_slots
+from raftkv.storage.repair_rules import RECOVERY_ADVICE, FileStatus, SlotsAction, decide_slots
 
 HARD_STATE_PATH = "hard_state"
 HARD_STATE_MAGIC = b"raftkvHS"

@@ -12,8 +12,6 @@ may see an entry overwritten whose first record is gone. `finish_replay` then hi
 rest against the manifest.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 

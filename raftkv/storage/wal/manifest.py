@@ -11,8 +11,6 @@ Invariants:
   acknowledged.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec
@@ -22,7 +20,7 @@ from raftkv.codec.envelope import Damaged, UnknownVersion, unwrap, wrap
 from raftkv.errors import Corrupt, StorageError, Unreadable
 from raftkv.raft.types import Index, SnapshotMeta
 from raftkv.storage.disk import Disk, read_file, replace_file
-from raftkv.storage.recovery_rules import RECOVERY_ADVICE
+from raftkv.storage.repair_rules import RECOVERY_ADVICE
 
 MANIFEST_MAGIC = b"raftkvMF"
 MANIFEST_VERSION = 1

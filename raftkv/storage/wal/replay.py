@@ -14,8 +14,6 @@ Invariants:
 A crash at any point leaves a directory that the next attempt recovers to the same result.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import suppress
 
@@ -39,7 +37,7 @@ from raftkv.errors import Corrupt, DiskFull, InvalidSettings, LogCorrupt, Storag
 from raftkv.raft.types import Entry, EntryId, EntryKind, HardState, Index, SnapshotMeta, Term
 from raftkv.storage.disk import Disk, File, TolerantReader
 from raftkv.storage.identity import IDENTITY_PATHS, identity_exists
-from raftkv.storage.recovery_rules import (
+from raftkv.storage.repair_rules import (
     MISSING_LOG_CAUSES,
     RECOVERY_ADVICE,
     CorruptionAction,

@@ -5,10 +5,8 @@ are never recycled, so stale bytes cannot reappear as records. (They would also 
 `raftkv.codec.wal_record`.)
 
 A scan holds one batch and one read buffer in memory, never the whole file. It only describes the damage that it finds;
-`raftkv.storage.recovery_rules` decides what to do about it.
+`raftkv.storage.repair_rules` decides what to do about it.
 """
-
-from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
@@ -44,7 +42,7 @@ from raftkv.codec.wal_record import (
 from raftkv.errors import DiskFull
 from raftkv.raft.types import Entry, EntryId, EntryKind, Index
 from raftkv.storage.disk import Disk, File, TolerantReader
-from raftkv.storage.recovery_rules import (
+from raftkv.storage.repair_rules import (
     Beyond,
     CorruptionAction,
     CorruptionFacts,

@@ -4,8 +4,6 @@ An invalid write would otherwise be discovered at the next start, as a log that 
 that a bug in a higher layer stops the node while its disk is still intact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

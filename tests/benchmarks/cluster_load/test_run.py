@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from raftkv.client.url import Address
-from raftkv.replica.disk_space import FOLLOWERS_FULL
+from raftkv.node.replica.disk_space import FOLLOWERS_FULL
 from raftkv_bench.cluster_load import text
 from raftkv_bench.cluster_load.phases import Keys, Load, Sweep
 from raftkv_bench.cluster_load.plan import Plan

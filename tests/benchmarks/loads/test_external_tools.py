@@ -1,7 +1,5 @@
 """Tests for running external load generators: parsing their output and choosing request counts."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import zlib

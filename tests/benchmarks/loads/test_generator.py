@@ -1,7 +1,5 @@
 """Tests for the load generator, against stub servers in this process, and for its histograms."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv_bench.histogram import encoded, percentiles_ms

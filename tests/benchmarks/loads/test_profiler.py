@@ -1,7 +1,5 @@
 """Tests for the sampling profiler."""
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from threading import Thread

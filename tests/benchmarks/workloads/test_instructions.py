@@ -1,13 +1,11 @@
 """Guards the hot path against regressions by counting calls, which depend on neither load nor Python version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from raftkv.router.frontend.fast_path import FastPath
+from raftkv.node.router.frontend.fast_path import FastPath
 from raftkv_bench.loads.closed_loop import Load
 from raftkv_bench.workloads.instructions import CASES, Case, count
 from raftkv_bench.workloads.stages import LOADS

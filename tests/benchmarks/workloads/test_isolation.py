@@ -1,7 +1,5 @@
 """Tests for the noisy neighbour load, and for the isolation and overload workloads."""
 
-from __future__ import annotations
-
 import socket
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the mapping of raftkv's packages to the components of the CPU profile."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

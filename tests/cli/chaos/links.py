@@ -1,7 +1,5 @@
 """Test helpers for both ends of a connection through the fault proxies. Sockets are blocking, with timeouts."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from types import TracebackType

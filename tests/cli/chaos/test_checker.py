@@ -1,7 +1,5 @@
 """The checks of a chaos run: each kind of failure produces a finding."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`raftkv chaos` when it is interrupted."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

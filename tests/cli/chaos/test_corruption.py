@@ -1,7 +1,5 @@
 """WAL corruption for chaos runs: which byte is flipped, which are spared, and that a node detects exactly that entry."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

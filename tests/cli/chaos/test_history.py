@@ -1,7 +1,5 @@
 """Recorded histories: a correct server's history is linearizable, and each kind of wrong reply is detected."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The faults that change the membership, on nodes that only pretend."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The nemesis: faults follow the seed, are always undone, and never damage more than a minority of the nodes."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import sys

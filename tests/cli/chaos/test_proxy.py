@@ -1,7 +1,5 @@
 """The fault proxies between nodes: what each impairment forwards or holds back, and how connections end."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

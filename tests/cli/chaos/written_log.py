@@ -1,7 +1,5 @@
 """A small log on a real disk, for tests that corrupt it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftkv.raft.types import Entry, EntryKind, HardState, Member

@@ -1,7 +1,5 @@
 """How commands read the cluster status and wait for a membership change."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec
@@ -9,7 +7,7 @@ import pytest
 
 from raftkv.admin import completion
 from raftkv.admin.cluster import Admin
-from raftkv.admin.sharding import add
+from raftkv.admin.shards import add
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import ReplyError, Unavailable, Uncertain
 from raftkv_cli.reporter import TerminalReporter

@@ -1,7 +1,5 @@
 """The output and exit codes of the commands: 0 for success, 1 for failure, 2 for a usage error."""
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

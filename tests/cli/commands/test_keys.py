@@ -1,7 +1,5 @@
 """The output and exit codes of `raftkv get`, `set`, `del`, `incr` and `scan`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

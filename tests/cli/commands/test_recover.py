@@ -1,7 +1,5 @@
 """When `raftkv recover` cannot force a new cluster, it gives advice and changes nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """`raftkv wal inspect` counts the log's contents, finds the first problem, and changes nothing."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from itertools import pairwise

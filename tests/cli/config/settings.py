@@ -1,7 +1,5 @@
 """Helpers for the settings tests: all settings, sample values, and their forms as option, variable and file key."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The help calls a node's setting required only where it is."""
 
-from __future__ import annotations
-
 import re
 
 import click

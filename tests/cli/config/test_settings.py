@@ -1,7 +1,5 @@
 """Settings as options, environment variables and file keys: their precedence and their error messages."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path
@@ -15,7 +13,7 @@ from hypothesis import strategies as st
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, user_fields
-from raftkv.text.toml import MAX_FILE_BYTES
+from raftkv.support.text.toml import MAX_FILE_BYTES
 from raftkv_cli.commands import cluster
 from raftkv_cli.config.options import (
     AddressType,

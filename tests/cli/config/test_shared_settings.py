@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from raftkv.client.url import parse_url
 from raftkv.errors import InvalidSettings
 from raftkv.kv.acl.users import Summary, User, UserTable, password_hash
-from raftkv.router.users.directory import KnownUsers
+from raftkv.node.router.users.directory import KnownUsers
 from raftkv.storage import users_file
 from raftkv.storage.disk import OsDisk
 from raftkv_cli.commands.node import settings_from

@@ -1,7 +1,5 @@
 """Local node processes: their ports, their command line, and that none outlives its parent."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

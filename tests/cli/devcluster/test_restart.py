@@ -1,7 +1,5 @@
 """The conditions under which a development cluster's nodes may be restarted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The background writers record exactly the writes that a node acknowledged."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

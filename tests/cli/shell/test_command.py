@@ -1,7 +1,5 @@
 """`raftkv shell` without a terminal: commands from arguments, from standard input, and from a scripted prompt."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

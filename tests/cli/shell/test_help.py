@@ -1,7 +1,5 @@
 """The shell's help has the syntax of every command, and that syntax agrees with the command table."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

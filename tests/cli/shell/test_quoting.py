@@ -1,12 +1,10 @@
 """Quoting and parsing of byte strings."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv.text.terminal import printable
+from raftkv.support.text.terminal import printable
 from raftkv_cli.shell.quoting import BadQuotes, is_plain, key_of, line_of, quoted, quoted_text, words_of
 
 # Bytes that mean something to the one or the other, and any.

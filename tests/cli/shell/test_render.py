@@ -1,7 +1,5 @@
 """Formatting of replies."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.client.raw_replies import Double, Map, Push, Set, Status, Verbatim

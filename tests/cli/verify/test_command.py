@@ -1,7 +1,5 @@
 """The output, replay options and exit codes of `raftkv verify`."""
 
-from __future__ import annotations
-
 import json
 import re
 from unittest.mock import Mock

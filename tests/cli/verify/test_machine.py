@@ -1,7 +1,5 @@
 """`raftkv verify machine` finds differences between replicas and shrinks the sequence that causes them."""
 
-from __future__ import annotations
-
 import json
 import sys
 

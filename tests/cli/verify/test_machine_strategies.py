@@ -1,7 +1,5 @@
 """The values that are generated for command parameters."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta

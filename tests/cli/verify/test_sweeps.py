@@ -1,7 +1,5 @@
 """The tables, JSON and exit codes of `raftkv verify explore`, `corruption` and `sweep`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

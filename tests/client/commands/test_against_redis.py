@@ -1,7 +1,5 @@
 """Both clients against a real Redis: requests are correct, and replies are converted as the methods document."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The collection commands return the same results as redis-py against the same server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, assert_type

@@ -16,13 +16,13 @@
 from contextlib import suppress
 from unittest.mock import patch
 
-from raftkv.backup.manifest import MANIFEST_FILE, decode_file
-from raftkv.backup.retention import name_of
-from raftkv.continuous import parallel
-from raftkv.continuous.catalog import short_id
-from raftkv.continuous.pieces import parse_name
+from raftkv.backup.continuous import parallel
+from raftkv.backup.continuous.catalog import short_id
+from raftkv.backup.continuous.pieces import parse_name
+from raftkv.backup.full.manifest import MANIFEST_FILE, decode_file
+from raftkv.backup.full.retention import name_of
+from raftkv.backup.history.protocol import Place, Time
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from tests.kv.driver import Driver
 
 

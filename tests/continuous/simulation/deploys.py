@@ -8,13 +8,13 @@ A shared node must move without a restore, and one lost request may not delay a 
 from contextlib import suppress
 from unittest.mock import patch
 
-from raftkv.admin.backups.rollback import Rollback
-from raftkv.backup.archive import no_progress
-from raftkv.continuous import successor
-from raftkv.continuous.header import log_name
-from raftkv.continuous.takeover import Takeover, may_continue
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.continuous import successor
+from raftkv.backup.continuous.header import log_name
+from raftkv.backup.full.archive import no_progress
+from raftkv.backup.history.protocol import Place
+from raftkv.backup.restore.takeover import Takeover, may_continue
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place
 from raftkv.server.backup import upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Disk, Instance

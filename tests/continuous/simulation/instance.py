@@ -8,14 +8,14 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from raftkv.backup.archive import no_progress
-from raftkv.backup.manifest import describe_state
-from raftkv.backup.restore import begin_state
-from raftkv.continuous.automatic import find_newest, prune_after_restore, publish
-from raftkv.continuous.pieces import Point
-from raftkv.continuous.replay import header_of
+from raftkv.backup.continuous.pieces import Point
+from raftkv.backup.full.archive import no_progress
+from raftkv.backup.full.manifest import describe_state
+from raftkv.backup.full.unpack import begin_state
+from raftkv.backup.history.spans import Record
+from raftkv.backup.restore.automatic import find_newest, prune_after_restore, publish
+from raftkv.backup.restore.replay import header_of
 from raftkv.errors import BackupError, RaftkvError
-from raftkv.history.spans import Record
 from raftkv.kv.batch import FORMAT_VERSION, Batch, WallOffsets, encode_batch
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION

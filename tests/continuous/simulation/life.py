@@ -9,7 +9,8 @@ from itertools import count
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from raftkv.continuous import entries, log, parallel, worker
+from raftkv.backup.continuous import log, parallel
+from raftkv.backup.upload import entries, worker
 from raftkv.server.backup import schedule, upkeep, uploader
 from tests.continuous.simulation.checker import Checker, require, writes_in
 from tests.continuous.simulation.instance import Instance
@@ -20,11 +21,11 @@ from tests.continuous.simulation.scheduler import Scheduler
 from tests.continuous.simulation.store import Store
 
 _SIMULATED = (
-    "raftkv.admin.backups.",
-    "raftkv.continuous.",
+    "raftkv.admin.backup.",
+    "raftkv.backup.continuous.",
     "raftkv.server.backup.",
-    "raftkv.backup.requests",
-    "raftkv.backup.watchdog",
+    "raftkv.backup.full.requests",
+    "raftkv.backup.full.watchdog",
 )
 _SCALED = {
     uploader: {"TIMEOUT_S": 2.0, "FINISH_S": 4.0, "CHECK_EVERY_S": 3.0, "IDLE_CHECK_EVERY_S": 6.0, "_POLL_S": 0.05},

@@ -2,7 +2,7 @@
 
 from unittest.mock import patch
 
-from raftkv.continuous.catalog import short_id
+from raftkv.backup.continuous.catalog import short_id
 from raftkv.errors import BackupError
 from tests.continuous.simulation.checker import require, writes_in
 

@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from raftkv.admin.backups.pruning import Pruning
-from raftkv.continuous.header import log_name
+from raftkv.admin.backup.pruning import Pruning
+from raftkv.backup.continuous.header import log_name
 from raftkv.errors import BackupError
 from raftkv.kv.restore import begin_restored_state
 from raftkv.raft.membership import decode_configuration, encode_configuration

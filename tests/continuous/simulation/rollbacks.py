@@ -3,9 +3,9 @@
 from contextlib import suppress
 from unittest.mock import patch
 
-from raftkv.admin.backups.rollback import Rollback
+from raftkv.admin.backup.rollback import Rollback
+from raftkv.backup.history.protocol import Place, Time
 from raftkv.errors import BackupError
-from raftkv.history.protocol import Place, Time
 from tests.continuous.simulation.checker import require, writes_in
 from tests.continuous.simulation.scheduler import Process
 from tests.kv.driver import empty_store

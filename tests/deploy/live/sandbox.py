@@ -5,7 +5,7 @@ import sys
 import time
 from pathlib import Path
 
-from raftkv.polling import poll
+from raftkv.support.polling import poll
 
 ROOT = Path(__file__).parents[3]
 STAND_INS = Path(__file__).with_name("stand_ins.sh")

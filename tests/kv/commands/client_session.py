@@ -1,7 +1,5 @@
 """A state machine with an open client session."""
 
-from __future__ import annotations
-
 from raftkv.kv.replies import OK
 from raftkv.kv.sessions import Limits
 from tests.kv.driver import Driver

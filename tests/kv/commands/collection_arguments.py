@@ -1,7 +1,5 @@
 """Arguments for random commands on hashes, sets and sorted sets."""
 
-from __future__ import annotations
-
 NAMES = [b"a", b"b", b"c", b"", b"\r\n", b"1", b"22", b"\xfe", b"long " * 20]
 
 

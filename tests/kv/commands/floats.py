@@ -1,7 +1,5 @@
 """Floating-point arguments, and a comparison that allows for the rounding of Redis."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 FLOATS = [

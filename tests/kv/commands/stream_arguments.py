@@ -1,7 +1,5 @@
 """Valid and invalid arguments for random stream commands, and replies as a client reads them."""
 
-from __future__ import annotations
-
 import random
 
 import hiredis

@@ -1,7 +1,5 @@
 """Random requests for consumer groups."""
 
-from __future__ import annotations
-
 import random
 
 from tests.kv.commands.stream_arguments import (

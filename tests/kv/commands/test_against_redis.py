@@ -3,8 +3,6 @@
 Skipped if redis-server is not installed. Replies that depend on elapsed time are compared within a few seconds.
 """
 
-from __future__ import annotations
-
 import random
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """RAFTKV.SESSION and RAFTKV.ONCE apply a write exactly once, whichever nodes the client retries on."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

@@ -1,7 +1,5 @@
 """COPY of collections: the copy equals the original, and later changes to one do not affect the other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """DUMP and RESTORE: values round-trip through a real Redis, and invalid payloads are refused without effect."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Sequence

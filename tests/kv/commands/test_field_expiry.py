@@ -1,7 +1,5 @@
 """Hash field TTLs: the Redis 7.4 commands checked against a simple model, and the rows that they leave in the store."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -12,7 +12,7 @@ from raftkv.kv.algorithms import geohash, trigonometry
 from raftkv.kv.commands import geo
 from raftkv.kv.commands.table import decode_logged, encode_commands, needed_version, parse_request
 from raftkv.kv.replies import Failure, Simple
-from raftkv.router.frontend.commands.key_specs import keys_with_flags
+from raftkv.node.router.frontend.commands.key_specs import keys_with_flags
 from tests.kv.driver import Driver, arguments, lower_limits
 
 ENCODED = {

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
-from raftkv.router.frontend.commands.command import describe
+from raftkv.node.router.frontend.commands.command import describe
 from tests.kv.driver import Driver
 from tests.scale import scaled
 

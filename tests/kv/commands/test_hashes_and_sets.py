@@ -1,7 +1,5 @@
 """Hashes and sets, beyond what Redis can check: stored rows, costs, random sampling and raftkv's own limits."""
 
-from __future__ import annotations
-
 import random
 import struct
 from bisect import bisect_left
@@ -28,7 +26,7 @@ from raftkv.kv.types import hash_set
 from raftkv.kv.types.collection import Collection, number_of
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES, name_of
 from raftkv.kv.versions import v1_rules
-from raftkv.router.interfaces import RouterSettings
+from raftkv.node.router.interfaces import RouterSettings
 from tests.kv.driver import Driver, arguments, lower_limits
 from tests.router.memory_store import MemoryRows
 

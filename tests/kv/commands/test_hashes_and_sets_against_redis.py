@@ -3,8 +3,6 @@
 Unordered replies are compared without order, and random ones by size only. Skipped if redis-server is not installed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """HyperLogLog counts and stored bytes match those of a real Redis."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

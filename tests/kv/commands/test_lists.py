@@ -1,7 +1,5 @@
 """Lists, beyond what Redis can check: costs, stored rows, limits and the encoding of commands."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

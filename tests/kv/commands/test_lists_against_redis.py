@@ -3,8 +3,6 @@
 Skipped if redis-server is not installed.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """redis-py's lock scripts when the new TTL is 0 or less, which differs between redis-py versions."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.commands.v1.lock_scripts import DELETING_EXTEND, DELETING_REACQUIRE, EXTEND, REACQUIRE

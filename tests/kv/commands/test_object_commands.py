@@ -1,7 +1,5 @@
 """OBJECT and MEMORY USAGE for every type. tests/router compares the replies for strings with a real redis-server."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.commands.generic import Inspect, MemoryUsage, ObjectSubcommand

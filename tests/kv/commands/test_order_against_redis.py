@@ -1,7 +1,5 @@
 """Small hashes, sets of integers and sorted sets are listed in the order of a real redis-server."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

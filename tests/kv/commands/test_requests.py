@@ -1,7 +1,5 @@
 """Parsing requests into commands: the command table, Redis's exact error texts, and the codec."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

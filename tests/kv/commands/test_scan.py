@@ -1,7 +1,5 @@
 """SCAN returns each key that exists throughout exactly once, and pattern matching takes bounded time."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """RAFTKV.REVISIONS and RAFTKV.EXEC: a single-request transaction is safe to retry on any node."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.commands.table import parse_request

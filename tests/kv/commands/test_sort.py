@@ -1,7 +1,5 @@
 """SORT and SORT_RO: results match Redis, STORE creates an independent list, and limits are enforced."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

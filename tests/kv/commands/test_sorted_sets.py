@@ -1,7 +1,5 @@
 """Sorted sets, beyond what Redis can check: stored rows, costs and limits."""
 
-from __future__ import annotations
-
 import math
 import random
 import struct

@@ -3,8 +3,6 @@
 Skipped if redis-server is not installed. Random and unordered replies are compared without order.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Iterator
@@ -15,7 +13,7 @@ import pytest
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
 from raftkv.kv.keyspace import Keyspace
-from raftkv.router.frontend.commands.command import describe
+from raftkv.node.router.frontend.commands.command import describe
 from tests.kv.commands.collection_arguments import BOUNDS, EDGES, MEMBERS, SCORES, lengthened
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer

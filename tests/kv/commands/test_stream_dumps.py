@@ -1,7 +1,5 @@
 """DUMP and RESTORE of streams: they round-trip through a real Redis with their groups, and invalid payloads do no harm."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable

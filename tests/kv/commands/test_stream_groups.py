@@ -1,7 +1,5 @@
 """Consumer groups, beyond what Redis can check: stored rows, the log clock, many commands per entry, and costs."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Iterator

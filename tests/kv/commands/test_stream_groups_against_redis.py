@@ -3,8 +3,6 @@
 Skipped if redis-server is not installed. Times differ between the two, so only their position in a reply is compared.
 """
 
-from __future__ import annotations
-
 import random
 import re
 
@@ -12,7 +10,7 @@ import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
-from raftkv.router.frontend.commands.command import describe
+from raftkv.node.router.frontend.commands.command import describe
 from tests.kv.commands.stream_arguments import (
     parsed,
 )

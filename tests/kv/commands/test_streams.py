@@ -1,7 +1,5 @@
 """Streams, beyond what Redis can check: IDs from the log clock, many commands per entry, limits and mutants."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 

@@ -3,15 +3,13 @@
 Skipped if redis-server is not installed. IDs are auto-generated only in streams whose last ID is ahead of any clock.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
-from raftkv.router.frontend.commands.command import describe
+from raftkv.node.router.frontend.commands.command import describe
 from tests.kv.commands.stream_arguments import (
     BOUNDS,
     IDS,

@@ -1,7 +1,5 @@
 """Strings and keys, beyond what Redis 7.0 can check: conditions, raftkv's own limits, the log clock and decimal sums."""
 
-from __future__ import annotations
-
 import decimal
 import random
 from collections import Counter

@@ -1,8 +1,6 @@
 """Applying transactions: nothing runs if a watched key changed, and otherwise each command behaves as it would on its
 own."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import msgspec

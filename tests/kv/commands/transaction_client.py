@@ -1,7 +1,5 @@
 """A driver of the state machine that applies transactions."""
 
-from __future__ import annotations
-
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command
 from raftkv.kv.commands.table import encode_commands, parse_request

@@ -12,7 +12,7 @@ from raftkv.kv.acl.users import User
 from raftkv.kv.commands.table import needed_version, parse_request
 from raftkv.kv.coordination import task_dependencies
 from raftkv.kv.restore import begin_restored_state
-from raftkv.router.users.long_checks import MAX_INLINE_STEPS, steps_to_check
+from raftkv.node.router.users.long_checks import MAX_INLINE_STEPS, steps_to_check
 from tests.kv.coordination.steps import Database, claim, enqueue, serve, state_of, task_rows
 from tests.kv.driver import Driver, arguments
 

@@ -1,7 +1,5 @@
 """Fills collections without commands."""
 
-from __future__ import annotations
-
 from raftkv.kv.encoding import HASH
 from raftkv.kv.keyspace import Changes
 

@@ -1,7 +1,5 @@
 """Collections behave like a dictionary of dictionaries within a batch, and deleting one leaves no rows behind."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Packed sorted sets hold what rows hold, also while they are converted and while the machine version rises."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

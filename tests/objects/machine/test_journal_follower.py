@@ -1,7 +1,5 @@
 """The journal and its follower."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """A program that increments a replicated counter and prints each result and whether its node is the leader."""
 
-from __future__ import annotations
-
 import sys
 
 from raftkv.objects.syncobj import SyncObjConf

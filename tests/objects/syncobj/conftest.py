@@ -1,7 +1,5 @@
 """Fixtures for `SyncObj` instances in the test process."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Conditions on the leader and the voters of a cluster of SyncObj objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftkv_cli.polling import wait_until

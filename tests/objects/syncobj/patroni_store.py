@@ -1,7 +1,5 @@
 """Patroni's Raft store with only its import changed. Each line of input names a method to call, in JSON."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import re

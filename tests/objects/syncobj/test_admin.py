@@ -1,7 +1,5 @@
 """PySyncObj's `syncobj_admin` command against raftkv nodes."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """`syncobj_admin` requests are parsed without unpickling and cannot be replayed on another connection."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import Any

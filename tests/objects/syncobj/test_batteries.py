@@ -1,7 +1,5 @@
 """PySyncObj's batteries on raftkv."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

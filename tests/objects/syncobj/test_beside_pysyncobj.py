@@ -1,7 +1,5 @@
 """The same objects on PySyncObj's engine and on raftkv's, compared."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import ModuleType
 from typing import Any

@@ -1,7 +1,5 @@
 """Membership and leadership of a cluster of `SyncObj` instances."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from pathlib import Path

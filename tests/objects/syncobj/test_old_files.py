@@ -1,7 +1,5 @@
 """Importing PySyncObj's own journal and dump files."""
 
-from __future__ import annotations
-
 import gzip
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """PySyncObj-style programs as processes, on raftkv and, with only the import changed, on PySyncObj."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Signatures on journal records."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.objects.machine.journal import START, Journal

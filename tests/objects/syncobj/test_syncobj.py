@@ -1,7 +1,5 @@
 """The behaviour of `SyncObj`, alone and in a cluster."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

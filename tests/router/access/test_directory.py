@@ -4,8 +4,8 @@ import pytest
 
 from raftkv.codec.peer_messages import UsersRevision
 from raftkv.kv.state_machine import KvMachine
-from raftkv.router.users.control import CATCH_UP_MS
-from raftkv.router.users.directory import KnownUsers
+from raftkv.node.router.users.control import CATCH_UP_MS
+from raftkv.node.router.users.directory import KnownUsers
 from tests.router.access.users import Users
 from tests.router.memory_store import MemoryRows
 

@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.frontend.transactions import QUEUED
-from raftkv.router.users import control
+from raftkv.node.router.frontend.transactions import QUEUED
+from raftkv.node.router.users import control
 from tests.router.access.users import Users
 
 REVOKE = "ACL SETUSER app resetkeys ~calls"

@@ -1,7 +1,5 @@
 """A parser for the reply of CLIENT LIST."""
 
-from __future__ import annotations
-
 from raftkv.kv.replies import Reply, Verbatim
 
 

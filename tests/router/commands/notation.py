@@ -1,7 +1,5 @@
 """A short notation for requests, and replies in the form in which a RESP2 client sees them."""
 
-from __future__ import annotations
-
 from raftkv.kv.replies import Reply, SetReply, Simple, Verbatim
 
 

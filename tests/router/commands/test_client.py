@@ -1,12 +1,10 @@
 """CLIENT: listing and killing connections, and suppressing replies."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.resp import encode_replies
 from raftkv.kv.replies import MUTED, OK, Failure, Simple, Verbatim
-from raftkv.router.interfaces import SocketFacts
+from raftkv.node.router.interfaces import SocketFacts
 from tests.router.commands.client_list import listed
 from tests.router.harness import RouterHarness
 

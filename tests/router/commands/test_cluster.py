@@ -1,17 +1,15 @@
 """CLUSTER: every node shows the same cluster of one shard, with the leader as its master."""
 
-from __future__ import annotations
-
 import re
 
 import pytest
 from msgspec.structs import replace
 
 from raftkv.kv.replies import Failure, Reply, Verbatim
+from raftkv.node.router.frontend.commands.cluster import node_id, slot_of
+from raftkv.node.router.frontend.commands.sentinel import ELECTION_WAIT_MS
+from raftkv.node.router.interfaces import NodeFacts, PeerFacts
 from raftkv.raft.ready import Role
-from raftkv.router.frontend.commands.cluster import node_id, slot_of
-from raftkv.router.frontend.commands.sentinel import ELECTION_WAIT_MS
-from raftkv.router.interfaces import NodeFacts, PeerFacts
 from tests.router.harness import RouterHarness
 
 PEERS = (

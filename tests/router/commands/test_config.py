@@ -1,11 +1,9 @@
 """CONFIG reports this node's real values, and clients cannot change them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.interfaces import NodeFacts
+from raftkv.node.router.interfaces import NodeFacts
 from tests.router.harness import RouterHarness
 
 

@@ -4,8 +4,6 @@ The reference is a standalone server, or a cluster-mode one for the commands tha
 compared by shape only. Skipped if redis-server is not installed.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import shutil
@@ -19,7 +17,7 @@ from raftkv.kv.commands.connection_specs import SPECS as CONNECTION_SPECS
 from raftkv.kv.commands.server_specs import SPECS as SPECS_OF_NODES
 from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import Failure, Reply, Verbatim
-from raftkv.router.frontend.commands.cluster import slot_of
+from raftkv.node.router.frontend.commands.cluster import slot_of
 from tests.kv.redis_server import RedisServer
 from tests.router.commands.notation import bare, requests
 from tests.router.harness import RouterHarness

@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.kv.replies import Failure
-from raftkv.router.interfaces import SocketFacts
+from raftkv.node.router.interfaces import SocketFacts
 from tests.router.caching_node import Caching
 from tests.router.harness import RouterHarness
 

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from raftkv.net.loopback import HOST, Ports
-from raftkv.router.interfaces import NodeFacts, PeerFacts
+from raftkv.node.router.interfaces import NodeFacts, PeerFacts
 from tests.kv.redis_server import RedisServer
 from tests.router.harness import RouterHarness
 from tests.waiting import wait_until

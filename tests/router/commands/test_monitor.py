@@ -1,11 +1,9 @@
 """MONITOR shows client requests in Redis's format."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.replies import OK, Simple, Verbatim
-from raftkv.router.interfaces import NodeFacts
+from raftkv.node.router.interfaces import NodeFacts
 from tests.router.harness import RouterHarness
 
 

@@ -1,13 +1,11 @@
 """Pub/sub as in Redis 7.0.15: delivery, order, and the commands allowed while subscribed."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import Publish
 from raftkv.kv.replies import OK, Failure, Pushes, Reply, Simple
 from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
-from raftkv.router.pubsub.feature import MATCHING_STEPS, MAX_PATTERN_BYTES, SUBSCRIPTION_BYTES
+from raftkv.node.router.pubsub.feature import MATCHING_STEPS, MAX_PATTERN_BYTES, SUBSCRIPTION_BYTES
 from tests.router.harness import RouterHarness
 
 

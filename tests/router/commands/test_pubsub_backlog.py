@@ -5,7 +5,7 @@ import pytest
 from raftkv.codec.peer_messages import Publish
 from raftkv.kv.batch import ScriptMessage
 from raftkv.kv.replies import OK
-from raftkv.router.pubsub import backlog as pubsub_backlog
+from raftkv.node.router.pubsub import backlog as pubsub_backlog
 from tests.router.harness import RouterHarness
 
 SUBSCRIBER = 2

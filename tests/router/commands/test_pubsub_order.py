@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.codec.peer_messages import Publish, ReadIndexRequest
-from raftkv.router.frontend.publish_barrier import LEADERLESS_MS
-from raftkv.router.pubsub import held
+from raftkv.node.router.frontend.publish_barrier import LEADERLESS_MS
+from raftkv.node.router.pubsub import held
 from tests.lua.scripting_leader import leader, script, settle
 from tests.router.harness import RouterHarness
 

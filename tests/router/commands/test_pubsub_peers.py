@@ -6,8 +6,8 @@ import pytest
 
 from raftkv.codec.peer_messages import Publish, decode_message, encode_message
 from raftkv.kv.replies import Pushes
-from raftkv.router.pubsub.broadcast import SILENCE_MS
-from raftkv.router.pubsub.peers import CONFIRM_MS, KEEPALIVE_MS
+from raftkv.node.router.pubsub.broadcast import SILENCE_MS
+from raftkv.node.router.pubsub.peers import CONFIRM_MS, KEEPALIVE_MS
 from tests.lua.scripting_leader import settle
 from tests.router.harness import RouterHarness
 

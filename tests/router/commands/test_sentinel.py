@@ -4,8 +4,8 @@ import pytest
 from msgspec import structs
 
 from raftkv.kv.replies import NO_ARRAY, Failure, Pushes
-from raftkv.router.frontend.commands.sentinel import ELECTION_WAIT_MS
-from raftkv.router.interfaces import NodeFacts, PeerFacts
+from raftkv.node.router.frontend.commands.sentinel import ELECTION_WAIT_MS
+from raftkv.node.router.interfaces import NodeFacts, PeerFacts
 from tests.router.harness import RouterHarness
 
 FACTS = NodeFacts(

@@ -1,11 +1,9 @@
 """SLOWLOG and the request latencies: what is recorded, on both request paths, and what is left out."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.stats import MAX_ERROR_CODES, CommandStatistics
+from raftkv.node.router.stats import MAX_ERROR_CODES, CommandStatistics
 from tests.router.harness import RouterHarness
 
 

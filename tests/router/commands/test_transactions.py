@@ -1,16 +1,14 @@
 """MULTI, EXEC, DISCARD, WATCH and UNWATCH on one router: Redis's replies, order, limits and outcomes."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.commands.table import decode_logged, parse_request
 from raftkv.kv.commands.transactions import REPLY_OMITTED, Transaction
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply, Simple
+from raftkv.node.router.frontend import exec_reply
+from raftkv.node.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED, UNWATCHED
+from raftkv.node.router.overload.limits import ARGUMENT_BYTES, IDLE_MS
 from raftkv.raft.ready import Role
-from raftkv.router.frontend import exec_reply
-from raftkv.router.frontend.transactions import ABORTED, NOT_INSIDE, QUEUED, UNWATCHED
-from raftkv.router.overload.limits import ARGUMENT_BYTES, IDLE_MS
 from tests.router.harness import RouterHarness
 
 PONG = Simple("PONG")

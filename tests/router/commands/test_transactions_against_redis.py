@@ -3,8 +3,6 @@
 Connection names and times are not compared. Skipped if redis-server is not installed.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Commits everything that a router has queued."""
 
-from __future__ import annotations
-
 from tests.router.harness import RouterHarness
 
 

@@ -1,13 +1,11 @@
 """A client with unread replies gets no more until it reads, and does not delay other clients."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.kv.replies import OK, Failure, Reply, Simple
-from raftkv.router.replicated import read_execution
+from raftkv.node.router.replicated import read_execution
 from tests.router.harness import RouterHarness
 
 STOPPING = Failure("CLUSTERDOWN", "this node is stopping; ask another node")

@@ -7,8 +7,8 @@ import pytest
 
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK
-from raftkv.router.overload.admission_queue import WRITE_SHED
-from raftkv.router.overload.departures import ABANDONED
+from raftkv.node.router.overload.admission_queue import WRITE_SHED
+from raftkv.node.router.overload.departures import ABANDONED
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
 from tests.router.overload.sessions import once, open_sessions

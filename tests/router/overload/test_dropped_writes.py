@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.kv.replies import OK
-from raftkv.router.overload.departures import ABANDONED
+from raftkv.node.router.overload.departures import ABANDONED
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
 

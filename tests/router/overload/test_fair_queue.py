@@ -1,14 +1,12 @@
 """The fair queue: order for each sender, equal shares for all."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv.router.overload.fair_queue import FairQueue
+from raftkv.node.router.overload.fair_queue import FairQueue
 
 
 @pytest.mark.long

@@ -1,7 +1,5 @@
 """A huge write delays all other requests, so the next one pauses for them."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

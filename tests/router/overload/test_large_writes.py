@@ -1,13 +1,11 @@
 """Admission control: large writes queue, small ones pass, and late ones fail with a definite error."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.frontend.issuer import OVERLOADED
-from raftkv.router.overload.admission_queue import WRITE_SHED
+from raftkv.node.router.frontend.issuer import OVERLOADED
+from raftkv.node.router.overload.admission_queue import WRITE_SHED
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
 from tests.router.overload.sessions import once

@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.errors import InvalidSettings
-from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload import limits
+from raftkv.node.router.interfaces import RouterSettings
+from raftkv.node.router.overload import limits
 
 
 @pytest.mark.parametrize(("name", "value"), [("EXPRESS_PARTS", 4), ("MIN_SHARE", 8), ("SHORT_BYTES", 4 << 20)])

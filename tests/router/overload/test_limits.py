@@ -1,17 +1,15 @@
 """The router's limits, its refusals, and the isolation of failures."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import InvalidSettings
 from raftkv.kv.replies import MUTED, OK, Failure, Reply, Simple
+from raftkv.node.router.frontend import local_dispatch
+from raftkv.node.router.interfaces import RouterSettings
+from raftkv.node.router.overload.control import OVERLOADED
+from raftkv.node.router.overload.limits import ARGUMENT_BYTES
+from raftkv.node.router.replicated import read_execution
 from raftkv.raft.ready import Role
-from raftkv.router.frontend import local_dispatch
-from raftkv.router.interfaces import RouterSettings
-from raftkv.router.overload.control import OVERLOADED
-from raftkv.router.overload.limits import ARGUMENT_BYTES
-from raftkv.router.replicated import read_execution
 from tests.router.harness import RouterHarness
 from tests.router.overload.sessions import once
 

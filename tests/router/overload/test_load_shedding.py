@@ -1,7 +1,5 @@
 """Under sustained overload, session writes that would wait long are rejected at once and the others wait little."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest
@@ -9,7 +7,7 @@ import pytest
 from raftkv.codec.resp import SKIPPED
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.replies import OK, Failure, Reply
-from raftkv.router.overload.admission_queue import WRITE_SHED
+from raftkv.node.router.overload.admission_queue import WRITE_SHED
 from tests.router.harness import RouterHarness
 from tests.router.overload.sessions import once, open_sessions
 

@@ -1,15 +1,13 @@
 """One client, or a few, cannot use up a budget that all clients share."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.kv.replies import NO_ARRAY, OK, Failure, Pushes, Reply
-from raftkv.router.frontend.transactions import QUEUED
-from raftkv.router.overload.limits import IDLE_MS
-from raftkv.router.overload.quotas import within_quota
-from raftkv.router.pubsub import feature as pubsub
-from raftkv.router.pubsub.feature import MATCHING_STEPS, MAX_PATTERN_BYTES, MOST_PATTERN_BYTES
+from raftkv.node.router.frontend.transactions import QUEUED
+from raftkv.node.router.overload.limits import IDLE_MS
+from raftkv.node.router.overload.quotas import within_quota
+from raftkv.node.router.pubsub import feature as pubsub
+from raftkv.node.router.pubsub.feature import MATCHING_STEPS, MAX_PATTERN_BYTES, MOST_PATTERN_BYTES
 from tests.router.harness import RouterHarness
 
 

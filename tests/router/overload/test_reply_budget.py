@@ -4,16 +4,16 @@ import pytest
 
 from raftkv.kv.replies import Named, Pairs, SetReply, Simple, data_bytes
 from raftkv.kv.sessions import DROPPED, LIMITS
-from raftkv.router.frontend.exec_reply import NO_MEMORY
-from raftkv.router.frontend.stopping import STOPPING
-from raftkv.router.overload.limits import (
+from raftkv.node.router.frontend.exec_reply import NO_MEMORY
+from raftkv.node.router.frontend.stopping import STOPPING
+from raftkv.node.router.overload.limits import (
     BACKGROUND_READS,
     OVERRUN_FACTOR,
     REPLY_PARTS,
     REPLY_RESERVE_FACTOR,
     RESUMED_READS,
 )
-from raftkv.router.overload.reply_budget import ReplyBudget, estimate_bytes, is_longer
+from raftkv.node.router.overload.reply_budget import ReplyBudget, estimate_bytes, is_longer
 from tests.router.harness import RouterHarness
 
 BUDGET = 1 << 20

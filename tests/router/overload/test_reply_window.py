@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftkv.router.overload.limits import INITIAL_WRITES, MAX_WRITES
-from raftkv.router.overload.reply_window import returns_values
+from raftkv.node.router.overload.limits import INITIAL_WRITES, MAX_WRITES
+from raftkv.node.router.overload.reply_window import returns_values
 from tests.router.harness import RouterHarness
 
 JOB = "j" * 1000

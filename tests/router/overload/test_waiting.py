@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.kv.replies import OK, Failure
-from raftkv.router.frontend.transactions import QUEUED
-from raftkv.router.overload.limits import IDLE_MS
+from raftkv.node.router.frontend.transactions import QUEUED
+from raftkv.node.router.overload.limits import IDLE_MS
 from tests.router.harness import RouterHarness
 from tests.router.overload.committing import commit_all
 

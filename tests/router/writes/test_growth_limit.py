@@ -1,7 +1,5 @@
 """While the leader is short of space, the router withholds growth and lets deletes pass."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import Unavailable

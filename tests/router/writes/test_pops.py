@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import Failure
-from raftkv.router.replicated.session import LATE, LOST
+from raftkv.node.router.replicated.session import LATE, LOST
 from tests.router.harness import RouterHarness
 from tests.router.overload.sessions import once
 from tests.router.writes.pops import POPS

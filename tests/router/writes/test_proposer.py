@@ -1,7 +1,5 @@
 """The leader's proposals: lingering, entry size, forwarded session batches, and the log's clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import ForwardWrites, WritesRefused

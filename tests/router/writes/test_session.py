@@ -1,7 +1,5 @@
 """The write session: session batches, sequence numbers, retries and outcomes."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import WritesRefused

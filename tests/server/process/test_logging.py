@@ -1,7 +1,5 @@
 """The node's log: where it goes, and that it cannot stop a node."""
 
-from __future__ import annotations
-
 import errno
 import io
 import json

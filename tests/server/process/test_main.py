@@ -1,7 +1,5 @@
 """How the process of a node exits."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the process of a node asks of the C library's allocator."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

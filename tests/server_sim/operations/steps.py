@@ -8,7 +8,7 @@ import os
 import re
 from contextlib import contextmanager
 
-from raftkv.backup.location import LocalDirectory
+from raftkv.backup.stores.location import LocalDirectory
 from raftkv.codec.handshake import BOOTSTRAP
 from raftkv.server import operator_client
 from tests.server_sim.world import tcp

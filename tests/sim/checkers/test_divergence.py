@@ -1,7 +1,5 @@
 """A diverged replica is detected by its digest, quarantined and rebuilt, and no other replica is."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The linearizability checker agrees with labelled histories and with brute force, and finds known anomalies."""
 
-from __future__ import annotations
-
 import csv
 import itertools
 import re

@@ -1,7 +1,5 @@
 """The table of failure points is complete, and every disk operation maps to its point."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable

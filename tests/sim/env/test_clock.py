@@ -1,7 +1,5 @@
 """Simulated time orders and cancels events and never goes back, and `FastRandom` matches `random.Random`."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Corner cases of the simulated disk: pending changes of one name in two directories, and unreadable blocks."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulated network gives the guarantees of the real transport, and no others."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

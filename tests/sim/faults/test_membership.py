@@ -1,7 +1,5 @@
 """Membership changes in the simulator happen, and stay within the fault budget."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """The model checker passes on the Raft core, explores what it claims to, and finds mutants by a shortest path."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

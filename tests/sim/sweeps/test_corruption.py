@@ -3,8 +3,6 @@
 It never loses a committed entry. These tests run a sample; `run_grid()` runs all 4,096 cases in about 2 minutes.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

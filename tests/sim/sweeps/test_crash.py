@@ -1,7 +1,5 @@
 """A sample of the crash sweep passes, and the sweep catches storage mutants."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
@@ -11,7 +9,7 @@ from raftkv.sim.env.disk import SimDisk, SimFile, Survival
 from raftkv.sim.env.store import ModelStore
 from raftkv.sim.sweeps.crash import Sweep, Sweeper, file_class
 from raftkv.sim.sweeps.crash_workloads import WORKLOADS
-from raftkv.storage.recovery_rules import TailAction, TailFacts, decide_tail
+from raftkv.storage.repair_rules import TailAction, TailFacts, decide_tail
 from raftkv.storage.wal import replay
 from raftkv.storage.wal.hard_state import SLOT_BYTES, HardStateFile, HardStateSlot, encode_slot
 from raftkv.storage.wal.segment import segment_path

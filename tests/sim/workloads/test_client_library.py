@@ -1,7 +1,5 @@
 """The client library returns correct results while nodes fail, and the simulator catches a broken library."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

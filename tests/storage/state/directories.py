@@ -1,7 +1,5 @@
 """State directories with sample data, and snapshot transfers between them."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from itertools import count

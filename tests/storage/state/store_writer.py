@@ -4,8 +4,6 @@ Run it as `python -m tests.storage.state.store_writer <directory>`. It prints ``
 <n>`` after a flush that covers the batches up to n.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Large values are kept in blob files from version 3 on, and those get the same care as the tables."""
 
-from __future__ import annotations
-
 import itertools
 import locale
 import os
@@ -13,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.backup.history.spans import STATE, Span
 from raftkv.errors import StateDamaged
-from raftkv.history.spans import STATE, Span
 from raftkv.kv.encoding import STATE_LAYOUT, STATE_ROW
 from raftkv.kv.store import Store, Writes
 from raftkv.storage.state import reclaim

@@ -1,7 +1,5 @@
 """Corruption in the files of a checkpointed state, on real RocksDB files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -11,7 +9,7 @@ import structlog
 from raftkv.codec.peer_messages import FileInfo
 from raftkv.errors import StateDamaged
 from raftkv.kv.state_machine import KvMachine
-from raftkv.recovery.startup import open_state, snapshot_meta_of
+from raftkv.node.repair.startup import open_state, snapshot_meta_of
 from raftkv.storage.damaged import ASIDE_PATH, list_set_aside, mark_damaged
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.state.directory import StateDirectory

@@ -1,13 +1,11 @@
 """Marking a damaged state store and setting it aside."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
 
 from raftkv.errors import StateDamaged, StorageError
-from raftkv.recovery.startup import snapshot_meta_of
+from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.sim.env.disk import SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine
 from raftkv.storage.damaged import (

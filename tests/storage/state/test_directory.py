@@ -3,8 +3,6 @@
 The crash tests stop a simulated disk at every operation. A smaller set of tests runs the same code on RocksDB.
 """
 
-from __future__ import annotations
-
 import random
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A quarantine survives restarts, crashes and errors, until a snapshot replaces the state."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The space of deleted rows returns to the file system while the store is open."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

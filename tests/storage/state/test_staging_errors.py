@@ -1,7 +1,5 @@
 """After a disk error, staged snapshot data is never trusted again and a failed fsync is never retried."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The disk space and open files that receiving a snapshot uses, and their release."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.codec.peer_messages import FileInfo

@@ -4,8 +4,6 @@ All run the same tests. Crash behavior is tested with seeded randomness on the m
 RocksDB.
 """
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

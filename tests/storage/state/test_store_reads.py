@@ -1,7 +1,5 @@
 """The cost of reads in a store with many short rows, measured in bytes read rather than time."""
 
-from __future__ import annotations
-
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor

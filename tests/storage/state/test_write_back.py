@@ -15,7 +15,7 @@ from raftkv.sim.env.store import ModelStore
 from raftkv.storage.state import write_back
 from raftkv.storage.state.rocksdb import RocksStore
 from raftkv.storage.state.write_back import CacheLimits, WriteBackStore
-from raftkv.threads import current
+from raftkv.support.threads import current
 
 ALL = (b"", b"\xff")
 SMALL = CacheLimits(dirty_rows=12, dirty_bytes=2_000, read_bytes=3_000)

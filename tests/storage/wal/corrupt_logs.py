@@ -1,7 +1,5 @@
 """Small logs, and corruption of their entries."""
 
-from __future__ import annotations
-
 import random
 
 from raftkv.codec.wal_record import RECORD_HEADER_BYTES

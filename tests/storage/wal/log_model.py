@@ -4,8 +4,6 @@
 acknowledged and one that includes the step in progress. After any crash, the log must match one of them.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Repairs a corrupt log with entries from a `LogModel`, as if a peer had sent them."""
 
-from __future__ import annotations
-
 from raftkv.raft.types import Entry, EntryId
 from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.wal.corrupt_log import CorruptEntry, CorruptLog

@@ -1,7 +1,5 @@
 """Corrupt entries inside a log: what is known about them, and that a repair succeeds or changes nothing."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import random

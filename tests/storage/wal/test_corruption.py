@@ -3,8 +3,6 @@
 Either the data is intact, or the node stops, or it marks its log tail as uncertain.
 """
 
-from __future__ import annotations
-
 import copy
 import itertools
 import random

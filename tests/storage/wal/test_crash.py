@@ -1,7 +1,5 @@
 """A crash at any disk operation, whatever becomes of unsynced data, never loses an acknowledged write."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

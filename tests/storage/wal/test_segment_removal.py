@@ -1,7 +1,5 @@
 """The space of removed segments is freed in the background, without delaying the log."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The WAL's interface: accepted and refused writes, disk errors, and reads."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

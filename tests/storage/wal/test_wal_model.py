@@ -1,7 +1,5 @@
 """The WAL against its model, under Hypothesis sequences of writes, compactions, restarts, crashes and errors."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import random

@@ -1,7 +1,5 @@
 """Slow WAL reads block no other operation, and their segments stay open until they finish."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """The WAL writer thread: ordering, group commit, sealing, a full disk and errors. Every wait has a deadline."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The workloads that the crash tests of the log interrupt."""
 
-from __future__ import annotations
-
 from raftkv.raft.types import Entry, EntryKind, HardState, SnapshotMeta
 from raftkv.storage.wal.wal import LogWrite
 from tests.storage.wal.log_model import (

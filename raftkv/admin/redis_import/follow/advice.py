@@ -1,7 +1,5 @@
 """What to do after a move has stopped. The conditions are those under which `Claim.begin` continues a move."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.admin.reporter import Hint, Reporter

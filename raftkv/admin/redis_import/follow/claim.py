@@ -8,8 +8,6 @@ Invariants:
 - A finished move is never continued.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time

@@ -1,7 +1,5 @@
 """The dialogue with the user of `--follow`, who watches the progress and chooses the moment of the cutover."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -4,8 +4,6 @@ The cluster's version is known by a 64-bit hash of each element, so no values st
 those hashes as it yields the requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final

@@ -3,8 +3,6 @@
 Names have no database. No server announces all changes of consumer groups, or the keys of a flush or a SWAPDB.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import suppress

@@ -5,8 +5,6 @@ other consumer groups. A round copies the first and the last kind. So after a ro
 only failed keys differ.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain

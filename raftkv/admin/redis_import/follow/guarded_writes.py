@@ -8,20 +8,18 @@ In a sharded database a transaction cannot reach the lock. There it is checked b
 the keys that have been written since.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 
 from raftkv.admin.redis_import.follow.claim import Claim
 from raftkv.admin.redis_import.follow.early_writes import own_transaction
-from raftkv.admin.sharding.keys import is_cross_slot, revisions_of
+from raftkv.admin.shards.keys import is_cross_slot, revisions_of
 from raftkv.admin.transfer.destination import KEY_ERRORS, Destination, Request
 from raftkv.admin.transfer.write_commands import Words
 from raftkv.client import Client
 from raftkv.client.command import encode
 from raftkv.errors import ReplyError
-from raftkv.slots import routing_slot
+from raftkv.support.slots import routing_slot
 
 _WATCHED_ATTEMPTS: Final = 3
 """Expiry aborts a watching transaction too, and may do so every time."""

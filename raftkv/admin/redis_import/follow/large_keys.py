@@ -4,8 +4,6 @@ It is changed in place, and has no TTL meanwhile. A reading that overlaps a chan
 the key again. Whenever the difference cannot be applied, the key is copied whole, a page at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain

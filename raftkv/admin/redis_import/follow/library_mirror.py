@@ -1,7 +1,5 @@
 """Makes the cluster's function libraries equal to the source's, in every group."""
 
-from __future__ import annotations
-
 from raftkv.admin.redis_import.follow.claim import Claim
 from raftkv.admin.redis_import.follow.early_writes import own_transaction
 from raftkv.admin.redis_import.source import Source
@@ -9,7 +7,7 @@ from raftkv.admin.transfer.destination import KEY_ERRORS, Destination
 from raftkv.admin.transfer.libraries import sources_by_name
 from raftkv.admin.transfer.write_commands import Words
 from raftkv.client import Client
-from raftkv.slots import HOME
+from raftkv.support.slots import HOME
 
 
 def libraries_of(group: Client[bytes]) -> dict[bytes, bytes]:

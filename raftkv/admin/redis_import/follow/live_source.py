@@ -1,7 +1,5 @@
 """A source that can be followed: one run of a single primary that announces its changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Makes keys of one database equal to the source's, and finds those that are not."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -17,7 +15,7 @@ from raftkv.admin.redis_import.page_sizes import PAGE_BYTES
 from raftkv.admin.redis_import.server_info import ServerInfo
 from raftkv.admin.redis_import.source import Source
 from raftkv.admin.redis_import.source_records import read_parts
-from raftkv.admin.sharding.keys import revisions_of
+from raftkv.admin.shards.keys import revisions_of
 from raftkv.admin.transfer.comparison import Equality, are_equal, is_equal
 from raftkv.admin.transfer.destination import KEY_ERRORS, Destination
 from raftkv.admin.transfer.leftovers import key_pages

@@ -5,8 +5,6 @@ page overlaps the one before, and continues after the elements that were read la
 not change, and otherwise the next round reads it again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What could not be copied. Unlike in a plain import, a problem ends if the source changes or deletes its key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

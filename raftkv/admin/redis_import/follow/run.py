@@ -1,7 +1,5 @@
 """Connects both sides of `--follow`, and starts a new full pass after each gap in the feed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing

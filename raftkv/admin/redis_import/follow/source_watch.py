@@ -1,7 +1,5 @@
 """Notes the signs that an equal copy may still lack data: evictions, a failover, and a source that accepts writes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ IDs and counters, and the feed gives only names. The source's counts of commands
 same if it has had more entries than all recent XADDs have added, and no command has put a whole key in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import takewhile
 from typing import Final

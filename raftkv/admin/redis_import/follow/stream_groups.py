@@ -1,7 +1,5 @@
 """Reads what a stream has besides its entries, and yields the requests that make the cluster's equal to the source's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

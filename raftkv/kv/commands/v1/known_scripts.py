@@ -7,8 +7,6 @@ and counters above 2^53 are returned exactly, where Lua would round them.
 Every command that a script calls is charged to the budget of the one logged command (`kv.cost_limits`).
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Sequence

@@ -15,8 +15,6 @@ Errors match Redis's, including the script's SHA1 and line number. The amount ad
 accepts any number that C can parse.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final, NoReturn
 
 from raftkv.kv.arguments import INT64_MAX, NOT_AN_INTEGER, integer, parse_integer

@@ -4,8 +4,6 @@ Before machine version 7, such a state stayed in the journal, so an edited class
 preserves that. It is discarded once it exceeds a limit, because a machine's storage must not grow with its age.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator
 from typing import Final

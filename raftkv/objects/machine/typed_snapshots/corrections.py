@@ -8,8 +8,6 @@ the same data as a plain one, and a sparse tree with a `Correction` for each par
 - `saving` verifies that the corrections restore the state, so this module need not recognize what they cannot.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, defaultdict
 from contextlib import suppress
 from datetime import time, timedelta
@@ -21,7 +19,6 @@ from uuid import UUID
 
 from msgspec import Struct, ValidationError, inspect, msgpack, structs
 
-from raftkv.dates import date, datetime
 from raftkv.errors import UnknownFormat
 from raftkv.objects.machine.definition import MachineBase, definition_of
 from raftkv.objects.machine.records import Correction, Step, StoredClass, Tag, Types
@@ -38,6 +35,7 @@ from raftkv.objects.machine.typed_snapshots.state_parts import (
 )
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.value_parts import DICTS, SCALARS, with_defaults
+from raftkv.support.dates import date, datetime
 
 _SEQUENCES: Final = (list, tuple, set, frozenset)
 _MAPPINGS: Final[tuple[type, ...]] = (*DICTS, Counter, OrderedDict, defaultdict)

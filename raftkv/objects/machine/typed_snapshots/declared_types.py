@@ -5,8 +5,6 @@ them, and so does `migrate_fields`. Scalars are recovered. Sets, tuples and reco
 program may as well have kept lists and dicts there.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from enum import Enum

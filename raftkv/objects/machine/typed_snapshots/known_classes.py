@@ -5,8 +5,6 @@ for. A stored class is also found where it was, if that module is the program's 
 only chooses among these, so it causes no import.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ changed. A plain value that has a correction is an instance of a subclass which 
 the hook moves it. A value that the hook creates keeps its own type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import time, timedelta
 from decimal import Decimal
@@ -17,13 +15,13 @@ from uuid import UUID
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from raftkv.dates import date, datetime
 from raftkv.objects.machine.definition import MachineBase
 from raftkv.objects.machine.records import Correction, Types
 from raftkv.objects.machine.typed_snapshots.corrections import UNTYPED, Corrector, Finder, HookRefused
 from raftkv.objects.machine.typed_snapshots.state_parts import Place, keys_by_step, parts_by_step, step_of
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import DICTS, as_stored, walk
+from raftkv.support.dates import date, datetime
 
 _CARRIERS: Final[dict[type, type]] = {
     kind: type(kind.__name__, (kind,), {}) for kind in (list, tuple, dict, str, int, float, bytes)

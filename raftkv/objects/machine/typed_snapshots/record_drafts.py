@@ -4,8 +4,6 @@ A draft is a Struct with the record's annotations and the stored layout. It serv
 values that still lack their corrections, and one whose layout has changed, as from a named tuple to a dataclass.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any, get_type_hints
 

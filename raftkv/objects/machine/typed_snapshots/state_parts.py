@@ -4,8 +4,6 @@ A step is the MessagePack of a field's stored name or of a scalar key, and other
 part in a dict and in the record that has replaced it, or under a UUID and under its text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import time, timedelta
@@ -16,11 +14,11 @@ from uuid import UUID
 import msgspec
 from msgspec import UNSET, inspect
 
-from raftkv.dates import date, datetime
 from raftkv.objects.machine.records import Step
 from raftkv.objects.machine.type_check import alternatives, types_at
 from raftkv.objects.values.record_fields import field_names
 from raftkv.objects.values.value_parts import DICTS
+from raftkv.support.dates import date, datetime
 
 STORED_AS_TEXT: Final = {kind.__name__.lower(): kind for kind in (Decimal, UUID, date, datetime, time, timedelta)}
 """By their names in a shape."""

@@ -3,8 +3,6 @@
 It imports nothing until then, so that other programs start as quickly as usual and find their own modules.
 """
 
-from __future__ import annotations
-
 import sys
 
 TYPE_CHECKING = False

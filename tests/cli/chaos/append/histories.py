@@ -1,7 +1,5 @@
 """Small list-append histories for tests: a short notation, random ones, and a brute-force verdict."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 

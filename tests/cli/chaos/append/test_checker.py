@@ -1,7 +1,5 @@
 """The checker of strict serializability, against examples, brute force and Elle's verdicts."""
 
-from __future__ import annotations
-
 import csv
 from collections import Counter
 from random import Random

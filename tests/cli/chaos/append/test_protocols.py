@@ -1,7 +1,5 @@
 """Which outcome a client records for each reply, and which transactions it is given."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import count
 from random import Random

@@ -1,7 +1,5 @@
 """Runs of the list-append workload, and the options of `raftkv chaos` for it."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,10 +4,10 @@
 - `nodes-complete-the-move`: A move that one group has recorded ends in all of them, without another command.
 """
 
-from raftkv.backup.location import LocalDirectory
-from raftkv.backup.moved import MOVED_FILE, why_moved
-from raftkv.continuous.catalog import Catalog
-from raftkv.continuous.selection import select
+from raftkv.backup.continuous.catalog import Catalog
+from raftkv.backup.restore.source import select
+from raftkv.backup.stores.location import LocalDirectory
+from raftkv.backup.stores.moved import MOVED_FILE, why_moved
 from raftkv.errors import BackupError
 from raftkv.server.backup.move import BackupMove
 from raftkv.server.backup.uploader import LogUploader

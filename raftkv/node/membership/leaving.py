@@ -1,0 +1,142 @@
+"""How an ephemeral node that joined gives up its place as it closes. Its incarnation can never vote again.
+
+- A voter becomes a learner. The next node of its name replaces it and is promoted.
+- A standby that an operator promoted keeps its vote while voters with disks are a majority. Its successor asks to be a
+  standby, and would become one once the autopilot has removed the learner.
+- A standby leaves the cluster. If it is one only because an operator demoted it, it stays, so that its successor is a
+  standby too.
+- The node keeps running until the change is committed, because the change may need its acknowledgements. It waits
+  only briefly, and not at all without a majority.
+- The successor of an initial member keeps its place. The next one may rely on being dialed, or found a second cluster.
+- A leader never promotes a node that has asked to leave.
+
+The autopilot deals with nodes that end without this. This module is pure.
+"""
+
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.codec.attendance import MemberKind
+from raftkv.codec.peer_messages import Health, LeaveRequest, LeaveResponse
+from raftkv.errors import InvalidRequest, Refused
+from raftkv.node.replica.replica import Replica
+from raftkv.raft import Role
+from raftkv.raft.changes import Change
+from raftkv.raft.types import Member, NodeId
+
+ASK_MS: Final = 10
+"""The interval at which a closing node repeats its request."""
+LEAVE_TIMEOUT_MS: Final = 2_000
+LEADERLESS_TIMEOUT_MS: Final = 500
+"""How long it waits for an election."""
+
+
+class Leaving:
+    """Both sides of the protocol for one node: it asks as it closes, and as the leader answers others.
+
+    Args:
+        replica: the node's replica.
+        request: what this node asks for as it closes, or None if it keeps its place.
+        send: sends a peer message.
+        health: returns the report of a connected peer, or None.
+        kind: returns how a member was started.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        request: LeaveRequest | None,
+        send: Callable[[NodeId, object], bool],
+        health: Callable[[NodeId], Health | None],
+        kind: Callable[[NodeId], MemberKind],
+    ) -> None:
+        self._kind = kind
+        self._replica = replica
+        self._request = request
+        self._send = send
+        self._health = health
+        self._started_ms: int | None = None
+        self._ask_at_ms = 0
+        self._is_done = False
+        self._closing: dict[NodeId, LeaveRequest] = {}
+
+    # The closing node.
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether this node has asked to leave. It must not ask to join afterwards."""
+        return self._started_ms is not None
+
+    def poll(self, now_ms: int) -> bool:
+        """Ask to leave, if this node should. Return whether it has nothing more to wait for."""
+        if self._request is None or self._is_done or self._kind(self._replica.node) is MemberKind.INITIAL:
+            return True
+        if self._started_ms is None:
+            if self._request.standby and self._may_keep_vote():
+                return True
+            self._started_ms = self._ask_at_ms = now_ms
+        if now_ms >= self._ask_at_ms:
+            self._ask_at_ms = now_ms + ASK_MS
+            timeout_ms = LEADERLESS_TIMEOUT_MS if self._replica.raft.leader is None else LEAVE_TIMEOUT_MS
+            self._is_done = now_ms - self._started_ms >= timeout_ms or not self._ask(self._request)
+        return self._is_done
+
+    def _may_keep_vote(self) -> bool:
+        raft = self._replica.raft
+        others = (node for node in raft.view.voting if node != raft.node)
+        with_disks = {node: 1 for node in others if (health := self._health(node)) is not None and not health.ephemeral}
+        return raft.node in raft.configuration.voters and raft.view.agreed(with_disks) >= 1
+
+    def _ask(self, request: LeaveRequest) -> bool:
+        """Send `request` to every voter, since any may lead next. Return whether an answer is worth waiting for."""
+        raft = self._replica.raft
+        asked = sorted({*raft.view.voting, raft.leader or raft.node} - {raft.node})
+        reachable = [node for node in asked if self._health(node) is not None]
+        for node in reachable:
+            self._send(node, request)
+        if raft.leader is not None and raft.leader != raft.node:
+            return True
+        has_majority = raft.view.agreed(dict.fromkeys((*reachable, raft.node), 1)) >= 1
+        return has_majority and not self._grant(raft.node, request)
+
+    def on_response(self, response: LeaveResponse) -> None:
+        """Handle the leader's confirmation. A deposed leader may not know that this node has been promoted."""
+        raft = self._replica.raft
+        votes = raft.node in raft.view.voting and raft.view.knows(raft.node, raft.incarnation)
+        self._is_done |= self.has_begun and response.incarnation == raft.incarnation and not votes
+
+    # The other nodes.
+
+    def is_closing(self, node: NodeId) -> bool:
+        """Return whether the member `node`, and not an earlier or later node of its name, has asked to leave."""
+        request = self._closing.get(node)
+        return request is not None and request.incarnation == self._replica.raft.view.incarnations.get(node)
+
+    def peer_connected(self, node: NodeId) -> None:
+        """Discard the request that came on an earlier connection. A closing node repeats it."""
+        self._closing.pop(node, None)
+
+    def on_request(self, sender: NodeId, request: LeaveRequest) -> None:
+        """Handle a request, and confirm it once nothing remains to be done."""
+        if self._kind(sender) is not MemberKind.INITIAL and self._grant(sender, request):
+            self._send(sender, LeaveResponse(request.incarnation))
+
+    def _grant(self, node: NodeId, request: LeaveRequest) -> bool:
+        """As the leader, start the change for all closing nodes. Return whether that of `node` is complete."""
+        raft = self._replica.raft
+        self._closing[node] = request
+        self._closing = {name: asked for name, asked in sorted(self._closing.items()) if self.is_closing(name)}
+        configuration = raft.configuration
+        if raft.role is not Role.LEADER or configuration.outgoing or raft.membership.index > raft.committed:
+            return False
+        demoted = [name for name in self._closing if name in configuration.voters]
+        if len(demoted) == len(configuration.voters):
+            demoted.remove(raft.node if raft.node in demoted else demoted[0])
+        removed = [name for name, asked in self._closing.items() if asked.standby and name in configuration.standbys]
+        if node not in demoted and node not in removed:
+            return True
+        change = Change(learners=tuple(map(Member, demoted))) if node in demoted else Change(removed=tuple(removed))
+        with contextlib.suppress(Refused, InvalidRequest):  # the node asks again
+            self._replica.propose_change(change)
+        return False

@@ -1,0 +1,1 @@
+"""Tests of what a node checks and repairs at its start."""
