@@ -338,37 +338,50 @@ class Cluster:
 
 def simulate(cluster: Cluster) -> PassedSeed | Violation:
     """Run `cluster` and return its outcome, or a `Violation` for a broken rule or an unexpected exception."""
-    with capture_logs(cluster.trace, cluster.world):
-        try:
+    try:
+        with capture_logs(cluster.trace, cluster.world):
             return cluster.run()
-        except Violation as violation:
-            return violation
-        except Exception as error:
-            failed = Violation("no failure", f"{type(error).__name__}: {error}")
-            failed.__cause__ = error
-            return failed
+    except Violation as violation:
+        return violation
+    except Exception as error:
+        failed = Violation("no failure", f"{type(error).__name__}: {error}")
+        failed.__cause__ = error
+        return failed
 
 
 @contextlib.contextmanager
 def capture_logs(trace: Trace, world: World) -> Iterator[None]:
-    """Redirect the product's log events into `trace`. This affects the whole process, as structlog's settings do."""
+    """Redirect the product's log events into `trace`. This affects the whole process, as structlog's settings do.
+
+    Logging never raises. So an event that breaks a rule fails the next step of the schedule, or the end of the block.
+    """
+    broken: list[Violation] = []
+
+    def fail() -> None:
+        if broken:
+            raise broken.pop(0)
 
     def record(logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
         name = str(event.pop("event"))
         node = event.pop("node", world.running)
         trace.count(node, name, *(f"{key}={value}" for key, value in event.items()))
-        if name in FORBIDDEN_EVENTS:
-            raise Violation("healthy replicas", f"{node} logs {name}: {event}")
-        if name == "replicas_differ":
-            world.checker.divergence.replicas_differ(node)
-        elif name == "fenced":
-            world.checker.divergence.quarantined(node)
+        try:
+            if name in FORBIDDEN_EVENTS:
+                raise Violation("healthy replicas", f"{node} logs {name}: {event}")
+            if name == "replicas_differ":
+                world.checker.divergence.replicas_differ(node)
+            elif name == "fenced":
+                world.checker.divergence.quarantined(node)
+        except Violation as violation:
+            broken.append(violation)
+            world.schedule.after(0, fail)
         raise structlog.DropEvent
 
     before = structlog.get_config() if structlog.is_configured() else None
     structlog.configure(processors=[record], cache_logger_on_first_use=False)
     try:
         yield
+        fail()
     finally:
         if before is None:
             structlog.reset_defaults()
