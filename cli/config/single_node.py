@@ -14,7 +14,7 @@ from raftkv.net.addresses import Address
 from raftkv.net.loopback import HOST
 from raftkv_cli.config.options import found_in
 
-_OF_A_MEMBER: Final = ("name", "cluster", "join", "standby", "advertise_peer")
+_OF_A_MEMBER: Final = ("name", "cluster", "join", "standby", "voters", "advertise_peer")
 _OF_A_COPY: Final = ("restored", "trust_copy")
 """These refer to other nodes too, unless the node cannot found a cluster."""
 

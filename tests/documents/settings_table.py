@@ -22,7 +22,7 @@ A [standalone node](cli.md#raftkv-node) has defaults for the settings that are m
 
 _TOPICS = {
     "Node and addresses": "name data_dir client peer admin sentinel advertise_*",
-    "Membership": "cluster* initial_cluster_state join standby restored trust_copy remove_* min_voters max_machine_version",
+    "Membership": "cluster* initial_cluster_state join standby voters restored trust_copy remove_* min_voters max_machine_version",
     "Elections": "election_* leader_*",
     "Security": "*secret_file password_file insecure tls_*",
     "Redis clients": "emulate_redis notify_keyspace_events followers_as_masters script_*",

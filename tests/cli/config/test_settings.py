@@ -268,9 +268,9 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     )
     least = started_with(written(tmp_path, toml(PLAIN)))
     alone = {key: value for key, value in PLAIN.items() if key != "cluster"}
-    joining = started_with(written(tmp_path, toml(alone | {"join": "a:1", "standby": True})))
-    assert (joining.join, joining.standby) == ((Address("a", 1),), True)
-    contradictory = "join", "standby", "tls_optional", "backup_log_ms", "restore_if_empty", "take_over"
+    joining = started_with(written(tmp_path, toml(alone | {"join": "a:1", "standby": True, "voters": 3})))
+    assert (joining.join, joining.standby, joining.voters) == ((Address("a", 1),), True, 3)
+    contradictory = "join", "standby", "voters", "tls_optional", "backup_log_ms", "restore_if_empty", "take_over"
     for changed, by_default in ((node, least), (node.limits, least.limits), (node.tuning, least.tuning)):
         for field in user_fields(type(changed)):
             if field.name not in PLAIN and field.name not in contradictory:
