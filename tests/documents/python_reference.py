@@ -1,19 +1,26 @@
-"""Generates the Python API reference from the `__all__` lists and docstrings.
-
-Signatures come from the source text, so the pages are the same on every Python version.
-"""
+"""Generates the Python API reference from the `__all__` lists and docstrings: one page for each main class."""
 
 import ast
+import builtins
 import functools
 import importlib
 import inspect
 import re
-import textwrap
 
 from raftkv import errors
-from raftkv.client.base import ClientOptions
 from raftkv.client.commands import Commands
-from tests.documents.markdown import link_pages, table
+from tests.documents.declarations import (
+    Function,
+    call,
+    constants,
+    definition,
+    definitions,
+    fields,
+    methods,
+    public_methods,
+)
+from tests.documents.docstrings import to_markdown
+from tests.documents.markdown import anchor, table
 
 MODULES = (
     "raftkv",
@@ -25,12 +32,47 @@ MODULES = (
     "raftkv.aio",
     "raftkv.testing",
 )
-"""A name that several of these export is described under the first one after `raftkv`."""
+"""A name that several of these export is described with the path of the first."""
+
+CONTENTS = {
+    "api-client.md": "Client connect Pipeline Transaction Subscription Message Missed Dedicated Command Kind",
+    "api-async-client.md": "AsyncClient connect_async AsyncPipeline AsyncTransaction AsyncSubscription",
+    "api-node.md": "Node Listener",
+    "api-dict.md": "ReplicatedDict Batch Index Change aio.ReplicatedDict aio.Batch aio.Index",
+    "api-counter.md": "ReplicatedCounter aio.ReplicatedCounter",
+    "api-set.md": "ReplicatedSet aio.ReplicatedSet",
+    "api-list.md": "ReplicatedList aio.ReplicatedList",
+    "api-queue.md": "ReplicatedQueue aio.ReplicatedQueue",
+    "api-machine.md": "Machine command query",
+    "api-lock.md": "Lock aio.Lock",
+    "api-semaphore.md": "Semaphore aio.Semaphore",
+    "api-election.md": "Election Leader aio.Election",
+    "api-barrier.md": "Barrier aio.Barrier",
+    "api-lease.md": "Lease aio.Lease",
+    "api-registry.md": "Registry Entry Entries Watch Event If Put Delete Range TransactionResult aio.Registry AsyncWatch",
+    "api-tasks.md": "Tasks Task TaskHandle TaskInfo Job Retry Fail SoftTimeout AsyncTasks AsyncTask AsyncTaskHandle",
+    "api-fs.md": "FileSystem",
+    "api-testing.md": "Cluster TaskAttempt",
+}
+"""What each page describes, beginning with its main class."""
+
+_CONSTRUCTED = {names.split()[0] for names in CONTENTS.values()} - {"Client", "AsyncClient"}
+_CONSTRUCTED |= {"AsyncTasks", "Retry", "If", "Put", "Delete", "Range"}
+"""The classes that programs call. Programs get all other objects from raftkv, so those constructors are private."""
 
 _HEAD = """# Python API
 
-These pages list the [public](public-api.md) classes and functions. `help()` shows the full description of a method.
+These pages describe the [public](public-api.md) classes and functions, with the same text that `help()` shows.
 `raftkv.objects.syncobj` has the API of PySyncObj; see [the migration guide](../guides/pysyncobj.md).
+"""
+
+_NOTATION = """## Reading a signature
+
+A default of `...` means that you may leave the argument out, and that the description says what happens then.
+
+A parameter of the type `Source`, `AsyncSource` or `Backend` says which cluster to use. Pass an embedded node, a client
+or a URL. In client commands, a `Key` is a string or bytes, and a `Value` may also be a number. In a replicated object,
+`Value` is the type of the object's values.
 """
 
 _COMMANDS = """# Client commands
@@ -40,189 +82,157 @@ transaction queue the command. With `decode_responses=True`, `bytes` results are
 """
 
 
+def _exports():
+    """Yield each path of each exported class and function, with its value."""
+    for module in map(importlib.import_module, MODULES):
+        for name in module.__all__:
+            if inspect.isfunction(value := getattr(module, name)) or inspect.isclass(value):
+                yield f"{module.__name__}.{name}", value
+    for name in definitions(errors.__name__):
+        if inspect.isclass(value := getattr(errors, name)) and not name.startswith("_"):
+            yield f"{errors.__name__}.{name}", value
+
+
 @functools.cache
-def _definitions(module):
-    """Return a module's top-level classes and functions. Of overloads, the last one is the implementation."""
-    body = ast.parse(inspect.getsource(importlib.import_module(module))).body
-    return {node.name: node for node in body if isinstance(node, ast.ClassDef | ast.FunctionDef)}
-
-
-def _definition(value):
-    return _definitions(value.__module__)[value.__name__]
-
-
-def _methods(kind):
-    """Return the methods of a class and of its bases in raftkv, without the client commands."""
-    found = {}
-    for base in reversed(kind.__mro__):
-        if base.__module__.startswith("raftkv") and (kind in Commands.__mro__ or base not in Commands.__mro__):
-            for node in _definition(base).body:
-                if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and "setter" not in _decorators(node):
-                    found[node.name] = node
-    return found
-
-
-def _decorators(node):
-    return {ast.unparse(decorator).rpartition(".")[2] for decorator in node.decorator_list}
-
-
-def _parameters(node):
-    text = re.sub(r"^(self|cls)\b(: [\w.]+(\[.*?\])?)?(, /)?(, )?", "", ast.unparse(node.args))
-    text = re.sub(r"(: [^=:]+)=", r"\1 = ", text)
-    return text.replace("**options: Unpack[ClientOptions]", _client_options())
-
-
-def _client_options():
-    fields = [node for node in _definition(ClientOptions).body if isinstance(node, ast.AnnAssign)]
-    return ", ".join(f"{ast.unparse(field)} = None" for field in fields)
-
-
-def _signature(node, owner=None):
-    returns = node.returns
-    if "method" in _decorators(node):  # a client command, annotated as Command[bytes result, str result]
-        returns = returns.slice.elts[0] if isinstance(getattr(returns, "slice", None), ast.Tuple) else returns
-    result = ast.unparse(returns) if returns else "None"
-    if _decorators(node) & {"property", "cached_property"}:
-        return f"{node.name}: {result}"
-    # The blocking objects wrap methods that are written as coroutines, so ask the class and not the source.
-    prefix = "async " if inspect.iscoroutinefunction(getattr(owner, node.name, None)) else ""
-    return f"{prefix}{node.name}({_parameters(node)}) -> {result}"
-
-
-def _summary(docstring):
-    return " ".join((docstring or "").partition("\n\n")[0].split())
-
-
-def _prose(docstring):
-    """Convert a docstring: sections such as "Args:" become lists, and other indented text becomes code."""
-    lines = []
-    for paragraph in (docstring or "").replace("::\n\n", ":\n\n").split("\n\n"):
-        title, _, body = paragraph.partition("\n")
-        if re.fullmatch(r"(Args|Attributes|Raises|Returns):", title):
-            items = re.split(r"\n(?=\S)", textwrap.dedent(body)) if title != "Returns:" else [body]
-            items = [re.sub(r"^([\w*, .]+):", r"`\1`:", " ".join(item.split())) for item in items]
-            lines += [title, "", *(f"- {link_pages(item)}" for item in items), ""]
-        elif paragraph.startswith("    "):
-            lines += [paragraph, ""]
-        elif paragraph.strip(":"):
-            lines += [link_pages(paragraph), ""]
-    return lines
-
-
-def _summaries(kind):
-    return {name: _summary(ast.get_docstring(node)) for name, node in _methods(kind).items()}
-
-
-def _method_list(kind, described_by=None):
-    """List the public methods, without the descriptions that the class `described_by` has too."""
-    known = _summaries(described_by) if described_by else {}
-    items = []
-    for name, node in _methods(kind).items():
-        if name.startswith("_"):
-            continue
-        item = f"- `{_signature(node, kind)}`"
-        summary = _summary(ast.get_docstring(node))
-        if summary and summary != known.get(name):
-            item += f": {link_pages(summary)}"
-        items.append(item)
-    return [*items, ""] if items else []
-
-
-def _members(path, kind):
-    """List a class's members. An asyncio class links to its blocking counterpart for the descriptions they share."""
-    blocking = _exports("raftkv").get(path.removeprefix("raftkv.aio."))
-    members = _method_list(kind, described_by=blocking)
-    if members == _method_list(kind):
-        return ["Members:", "", *members] if members else []
-    name = _described_in(_home(blocking))[blocking]
-    link = f"[`{name}`]({_page_of(_home(blocking))}#{name.replace('.', '').lower()})"
-    return [f"Members without a description are as in {link}:", "", *members]
-
-
-def _section(path, value):
-    node = _definition(value)
-    lines = [f"## {path}", ""]
-    if not inspect.isclass(value):
-        return [*lines, f"`{_signature(node)}`", "", *_prose(ast.get_docstring(node))]
-    constructor = _methods(value).get("__init__")
-    if constructor and not value.__module__.startswith("raftkv.client"):  # users get those from `connect`
-        lines += [f"`{path.rpartition('.')[2]}({_parameters(constructor)})`", ""]
-        lines += _prose(ast.get_docstring(node)) + _prose(ast.get_docstring(constructor))
-    else:
-        lines += _prose(ast.get_docstring(node))
-    if issubclass(value, Commands):
-        lines += ["It also has all [client commands](api-commands.md).", ""]
-    return [*lines, *_members(path, value)]
-
-
-def _errors():
-    kinds = [getattr(errors, name) for name, node in _definitions(errors.__name__).items()]
-    rows = [
-        (f"`{kind.__name__}`", ", ".join(f"`{base.__name__}`" for base in kind.__bases__), _summary(kind.__doc__))
-        for kind in kinds
-        if inspect.isclass(kind)
-    ]
-    note = "[Errors](errors.md#python-exceptions) says how to handle these. `raftkv` exports the common ones too."
-    return ["# raftkv.errors", "", note, "", *table(("exception", "base", "meaning"), rows)]
-
-
-def _exports(name):
-    """Return the classes and functions that a module exports, by name."""
-    module = importlib.import_module(name)
-    values = {exported: getattr(module, exported) for exported in module.__all__}
-    return {
-        exported: value
-        for exported, value in values.items()
-        if inspect.isfunction(value) or (inspect.isclass(value) and value.__module__ != errors.__name__)
-    }
-
-
-def _home(value):
-    exporting = [name for name in MODULES if value in _exports(name).values()]
-    return next((name for name in exporting if name != "raftkv"), "raftkv")
-
-
-def _described_in(name):
-    """Return the classes and functions on a module's page, each with its shortest path."""
-    short = {value: f"raftkv.{exported}" for exported, value in reversed(_exports("raftkv").items())}
+def _paths():
+    """Return the path under which each class and function is described."""
     paths = {}
-    for exported, value in _exports(name).items():
-        if _home(value) == name:
-            paths.setdefault(value, short.get(value, f"{name}.{exported}"))
+    for path, value in _exports():
+        paths.setdefault(value, path)
     return paths
 
 
-def _page_of(name):
-    return f"api-{name.rpartition('.')[2]}.md"
+def _name(value):
+    """Return the name in `CONTENTS`, which also begins the headings of a class's methods."""
+    module, _, name = _paths()[value].rpartition(".")
+    return f"aio.{name}" if module == "raftkv.aio" else name
 
 
-def _module(name):
-    return [f"# {name}", "", *(line for value, path in _described_in(name).items() for line in _section(path, value))]
+@functools.cache
+def _described():
+    """Return the classes and functions of each page."""
+    named = {_name(value): value for value in _paths() if value.__module__ != errors.__name__}
+    if different := named.keys() ^ set(" ".join(CONTENTS.values()).split()):
+        raise LookupError(f"add or remove {', '.join(sorted(different))} in CONTENTS of {__file__}")
+    pages = {page: [named[name] for name in names.split()] for page, names in CONTENTS.items()}
+    exceptions = [value for path, value in _exports() if path.startswith(f"{errors.__name__}.")]
+    return pages | {"api-errors.md": exceptions}
+
+
+@functools.cache
+def _addresses():
+    """Return the address of each class, function and method, under every name that a docstring may use for it."""
+    found = {}
+    pages = {value: page for page, values in _described().items() for value in values}
+    for path, value in _exports():
+        page, short = pages[value], _name(value)
+        # Alone, a word such as `command` is more likely an argument than the function.
+        for name in (path, short) if inspect.isclass(value) or short.startswith("connect") else (path,):
+            found[name] = f"{page}#{anchor(_paths()[value])}"
+            if inspect.isclass(value):
+                if issubclass(value, Commands):
+                    found |= {f"{name}.{one}": f"api-commands.md#client{one}" for one in public_methods(Commands)}
+                found |= {f"{name}.{one}": f"{page}#{anchor(short + one)}" for one in public_methods(value)}
+    return found
+
+
+def _text(docstring, value=None, function=None):
+    """Convert a docstring of `value`, or of its method `function`, with links to the names that it mentions."""
+    owner = _name(value) if value else ""
+    described = (function, methods(value).get("__init__") if inspect.isclass(value) else None)
+    unlinked = {owner, *dir(builtins), *(name for one in described if one for name in one.parameter_names)}
+    unlinked |= {function.node.name} if function else set()
+
+    def link(name):
+        if name in unlinked:
+            return None
+        candidates = (f"{owner}.{name}", f"aio.{name}" if owner.startswith("aio.") else name, name)
+        return next(filter(None, map(_addresses().get, candidates)), None)
+
+    return to_markdown(docstring or "", link)
+
+
+def _code(text):
+    return ["```py", text, "```", ""]
+
+
+def _blocking_counterpart(kind):
+    name = re.sub(r"^(aio\.|Async)", "", _name(kind))
+    return next((other for other in _paths() if _name(other) == name and other is not kind), None)
+
+
+def _methods(kind, level):
+    """Describe the methods. An asyncio class links to its blocking counterpart for the descriptions that they share."""
+    blocking = _blocking_counterpart(kind)
+    shared = public_methods(blocking) if blocking else {}
+    lines = []
+    for name, method in public_methods(kind).items():
+        text = method.docstring
+        if "\n" in text and name in shared and shared[name].docstring == text:
+            text = f"{text.partition('\n\n')[0]}\n\nSee `{_paths()[blocking]}.{name}` for the details."
+        lines += [f"{level} `{_name(kind)}.{name}`", "", *_code(method.signature(kind)), *_text(text, kind, method)]
+    return lines
+
+
+def _class(kind):
+    lines, text = [], ast.get_docstring(definition(kind))
+    constructor = methods(kind).get("__init__")
+    if _name(kind).removeprefix("aio.") in _CONSTRUCTED:
+        if parameters := constructor.parameters() if constructor else fields(kind):
+            lines += _code(call(_paths()[kind], parameters))
+        text += f"\n\n{constructor.docstring}" if constructor else ""
+    if issubclass(kind, BaseException):
+        lines += _text(f"A subclass of {' and '.join(f'`{base.__name__}`' for base in kind.__bases__)}.")
+    lines += _text(text, kind)
+    lines += _text("\n".join(f"- ``{name}``: {' '.join(text.split())}" for name, text in constants(kind).items()), kind)
+    if issubclass(kind, Commands):
+        lines += ["This class also has all [client commands](api-commands.md).", ""]
+    return lines
+
+
+def _section(value, level):
+    lines = [f"{level} {_paths()[value]}", ""]
+    if inspect.isclass(value):
+        return [*lines, *_class(value), *_methods(value, f"{level}#")]
+    function = Function(definition(value), value.__module__)
+    return [*lines, *_code(function.signature()), *_text(function.docstring, value, function)]
+
+
+def _page(page):
+    main, *others = _described()[page]
+    return [*_section(main, "#"), *(line for value in others for line in _section(value, "##"))]
+
+
+def _errors():
+    note = "[Errors](errors.md#python-exceptions) says how to handle these."
+    sections = [line for kind in _described()["api-errors.md"] for line in _section(kind, "##")]
+    return ["# raftkv.errors", "", *_text(errors.__doc__), note, "", *sections]
 
 
 def _commands():
     lines = [_COMMANDS]
-    for group in Commands.__bases__:
-        if methods := _method_list(group):
-            lines += [f"## {group.__module__.rpartition('.')[2].replace('_', ' ').capitalize()}", "", *methods]
+    client = _described()["api-client.md"][0]
+    for group in filter(public_methods, Commands.__bases__):
+        lines += [f"## {group.__module__.rpartition('.')[2].replace('_', ' ').capitalize()}", ""]
+        for name, method in public_methods(group).items():
+            lines += [f"### `Client.{name}`", "", *_code(method.signature()), *_text(method.docstring, client, method)]
     return lines
 
 
 def _index():
     rows = []
-    for name in MODULES:
-        names = ", ".join(f"`{path.rpartition('.')[2]}`" for path in _described_in(name).values())
-        rows.append((f"[{name}]({_page_of(name)})", names))
-    rows += [
-        ("[Client commands](api-commands.md)", "`get`, `set`, …"),
-        ("[raftkv.errors](api-errors.md)", "exceptions"),
-    ]
-    return [_HEAD, *table(("page", "describes"), rows)]
+    for page in CONTENTS:
+        main, *others = _described()[page]
+        links = [f"[`{_name(value)}`]({page}#{anchor(_paths()[value])})" for value in others]
+        rows.append((f"[{_paths()[main]}]({page})", ", ".join(links)))
+    rows.insert(2, ("[Client commands](api-commands.md)", "`get`, `set`, …"))
+    rows.append(("[raftkv.errors](api-errors.md)", "the exceptions"))
+    return [_HEAD, *table(("page", "also describes"), rows), _NOTATION]
 
 
 PAGES = {
     "python-api.md": _index,
-    **{_page_of(name): functools.partial(_module, name) for name in MODULES},
+    **{page: functools.partial(_page, page) for page in CONTENTS},
     "api-commands.md": _commands,
     "api-errors.md": _errors,
 }

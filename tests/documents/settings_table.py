@@ -14,7 +14,7 @@ _HEAD = """# Settings
 The setting `data_dir` is the option `--data-dir`, the variable `RAFTKV_DATA_DIR`, and the key `data_dir` in a file; see
 [Configuration](../operations/configuration.md). Durations and sizes take units, such as `"24 h"` or `"1 GiB"`.
 
-[`raftkv.Node`](api-objects.md#raftkvnode) takes most settings as keyword arguments: the numeric ones, in milliseconds
+[`raftkv.Node`](api-node.md) takes most settings as keyword arguments: the numeric ones, in milliseconds
 and bytes, and others such as `emulate_redis` and `backup_to`.
 
 A [standalone node](cli.md#raftkv-node) has defaults for the settings that are marked as required.

@@ -1,11 +1,12 @@
 """Links, anchors and paths in the Markdown files resolve, and so do the manual's paths named in the source."""
 
+import functools
 import re
 from pathlib import Path
 
 import pytest
 
-from tests.documents.markdown import prose
+from tests.documents.markdown import anchor, prose
 
 ROOT = Path(__file__).resolve().parents[2]
 TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
@@ -22,10 +23,10 @@ def files(*suffixes):
     return [path for path in paths if path.suffix in suffixes and not any(map(path.is_relative_to, FROZEN))]
 
 
+@functools.cache
 def anchors(path):
     """Return the anchors that GitHub gives to the headings of a file."""
-    headings = re.findall(r"(?m)^#+ (.*)$", prose(path))
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return set(map(anchor, re.findall(r"(?m)^#+ (.*)$", prose(path))))
 
 
 def links(path):
@@ -35,9 +36,9 @@ def links(path):
 
 
 def resolves(target, source):
-    name, _, anchor = target.partition("#")
+    name, _, section = target.partition("#")
     path = source.parent / name if name else source
-    return path.exists() and (not anchor or anchor in anchors(path))
+    return path.exists() and (not section or section in anchors(path))
 
 
 @pytest.mark.long

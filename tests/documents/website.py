@@ -16,6 +16,7 @@ from markdown_it import MarkdownIt
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
+PYTHON_API = DOCS / "reference/python-api.md"
 BUILD = ROOT / "build"
 PAGES = BUILD / "pages"
 SITE = BUILD / "site"
@@ -87,13 +88,19 @@ def navigation():
     """Return the pages that only the index's opening links to, and then a section for each of its headings."""
     index = DOCS / "README.md"
 
-    def pages(text):
-        return [site_path(linked_path(target, index)) for target in link_targets(text)]
+    def pages(text, source=index):
+        return list(dict.fromkeys(site_path(linked_path(target, source)) for target in link_targets(text)))
+
+    def entry(page):
+        if DOCS / page != PYTHON_API:
+            return page
+        linked = pages(PYTHON_API.read_text(encoding="utf-8"), PYTHON_API)
+        return {"Python API": [page, *(one for one in linked if Path(one).match("api-*.md"))]}
 
     opening, *sections = index.read_text(encoding="utf-8").split("\n## ")
     listed = pages("\n".join(sections))
     first = [page for page in pages(opening) if page not in listed]
-    return [{"Home": index.name}, *first, *({text.splitlines()[0]: pages(text)} for text in sections)]
+    return [{"Home": index.name}, *first, *({text.splitlines()[0]: [*map(entry, pages(text))]} for text in sections)]
 
 
 def copy_pages():
