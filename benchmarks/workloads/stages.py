@@ -32,7 +32,7 @@ LOADS: Final = (
 PARTS: Final = {
     "server/": "connections and event loop",
     "codec/": "parsing and encoding",
-    "router/": "routing, sessions, deadlines",
+    "node/router/": "routing, sessions, deadlines",
     "raft/": "consensus",
     "kv/": "commands and digests",
     "storage/": "log and state",
