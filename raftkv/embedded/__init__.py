@@ -6,7 +6,7 @@ process runs it, and connects clients to it. The collections and machines on top
 ::
 
     node.py              Node: a cluster node in this process, with its own thread and event loop
-    node_file.py         its arguments from a settings file
+    node_file.py         its arguments from a settings file, and from values such as "1s"
     secret_variables.py  refuses a secret that is only in the environment
     host_checks.py       refuses the hosts that leave a node no threads; recognizes the processes of multiprocessing
     run.py               one run of a node, from start to stop, and what a fork leaves of it

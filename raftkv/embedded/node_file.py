@@ -1,15 +1,18 @@
-"""Turns the settings file of `raftkv node` into arguments of `Node`, which validates them.
+"""Turns settings, as they are written for `raftkv node`, into arguments of `Node`, which validates them.
 
-The settings of the log and of other commands do not apply.
+They come from a settings file or from keyword arguments. The settings of the log and of other commands do not apply.
 """
 
-from collections.abc import Container
+import os
+from collections.abc import Container, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Limits, NodeSettings, Tuning, UserField, user_fields
-from raftkv.server.settings_file import Kind, SettingsFile, key_of, kind_of, named_user
+from raftkv.server.settings_file import Kind, SettingsFile, key_of, kind_of, named_user, nearest
+from raftkv.support.text.files import expand_path
 from raftkv.support.text.passwords import read_passphrase, read_secret
 from raftkv.support.text.toml import dotted_members, read_toml
 from raftkv.support.text.units import parse_size_bytes, parse_whole_ms
@@ -23,7 +26,7 @@ def arguments_in(path: Path, overridden: Container[str]) -> dict[str, Any]:
     Raises:
         InvalidSettings: The file is unreadable, or has unknown keys or unusable values.
     """
-    fields = {key_of(field): field for owner in (NodeSettings, Limits, Tuning) for field in user_fields(owner)}
+    fields = _fields()
     kinds = {key: Kind.UNUSED if field.name in overridden else kind_of(field) for key, field in fields.items()}
     kinds |= dict.fromkeys(NOT_FOR_EMBEDDED_NODES, Kind.UNUSED)
     document = read_toml(path)
@@ -39,10 +42,64 @@ def arguments_in(path: Path, overridden: Container[str]) -> dict[str, Any]:
     return {fields[key].name: value for key, value in file.values.items()}
 
 
+def read_secret_files(given: dict[str, Any]) -> None:
+    """Replace arguments such as `secret_file` with those that take the file's content. Raises `InvalidSettings`."""
+    for key, field in _fields().items():
+        if key == field.name or key not in given:
+            continue
+        if (path := given.pop(key)) is None:
+            given.setdefault(field.name, None)
+        elif not isinstance(path, str | os.PathLike):
+            raise InvalidSettings(f"{key} has type {type(path).__name__}; it must be a path, or None")
+        elif given.get(field.name) is not None:
+            raise InvalidSettings(f"both {key} and {field.name} are given; give only one")
+        else:
+            given[field.name] = _argument(field, expand_path(path), key)
+
+
+def numeric_settings(given: Mapping[str, object]) -> tuple[Limits, Tuning]:
+    """Return the settings for the keyword arguments that `Node` does not name. Raises `InvalidSettings`."""
+    limits, tuning = (
+        {
+            one.name: _number(one, given[one.name], getattr(owner, one.name))
+            for one in user_fields(owner)
+            if one.name in given
+        }
+        for owner in (Limits, Tuning)
+    )
+    if unknown := min(given.keys() - limits.keys() - tuning.keys(), default=None):
+        if unknown.startswith("log_") and unknown in NOT_FOR_EMBEDDED_NODES:
+            raise InvalidSettings(f'{unknown} is only for `raftkv node`; configure the logger "raftkv" in the program')
+        advice = f"did you mean {other}?" if (other := nearest(unknown, _fields())) else "see the settings reference"
+        raise InvalidSettings(f"there is no setting {unknown}; {advice}")
+    return Limits(**limits), Tuning(**tuning)
+
+
+def _number(field: UserField, value: object, default: int | None) -> Any:
+    if value is None and default is None:
+        return None
+    number, least, most = _argument(field, value, field.name), field.about.minimum, field.about.maximum
+    is_low = isinstance(number, int) and least is not None and number < least
+    if is_low or not isinstance(number, int) or (most is not None and number > most):
+        unit = {Kind.DURATION: "a duration in milliseconds", Kind.SIZE: "a size in bytes"}.get(
+            kind_of(field), "an integer"
+        )
+        advice = (is_low and field.about.if_too_low) or f"it must be {unit} from {least} to {most}"
+        raise InvalidSettings(f"{field.name} is {value!r}; {advice}")
+    return number
+
+
+def _fields() -> dict[str, UserField]:
+    return {key_of(field): field for owner in (NodeSettings, Limits, Tuning) for field in user_fields(owner)}
+
+
 def _argument(field: UserField, value: Any, what: str) -> object:
     kind = kind_of(field)
     if kind is Kind.MEMBERS:
         return dict(dotted_members(value))
+    if field.type is int and isinstance(value, str):
+        with suppress(ValueError):
+            return int(value)
     if kind in (Kind.DURATION, Kind.SIZE) and isinstance(value, str):
         try:
             return parse_whole_ms(value) if kind is Kind.DURATION else parse_size_bytes(value)

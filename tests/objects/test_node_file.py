@@ -84,6 +84,37 @@ def test_every_key_of_a_settings_file_is_known():
     assert others | without_argument == NOT_FOR_EMBEDDED_NODES
 
 
+def test_arguments_are_written_as_in_the_file(config):
+    secret = config.with_name("secret")
+    numbers = {"backup_log_ms": "1s", "quota_bytes": "16GiB", "snapshot_bytes_per_second": "8MiB/s", "backup_keep": "3"}
+    files = dict.fromkeys(["secret_file", "second_secret_file", "password_file", "backup_key_file"], secret)
+    read = raftkv.Node(None, backup_to="backups", **numbers, **files)._settings
+    assert [getattr(read.tuning, name) for name in numbers] == [1000, 16 << 30, 8 << 20, 3]
+    assert {read.secret, read.second_secret, read.password, read.backup_key} == {b"sixteen letters or more"}
+    overriding = raftkv.Node(config=config, password_file=None, quota_bytes=None)._settings
+    assert (overriding.password, overriding.tuning.quota_bytes) == (None, None)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "named"),
+    [
+        ({"history_ms": "soon"}, "history_ms"),
+        ({"history_ms": None}, "history_ms"),
+        ({"history_ms": 1.5}, "history_ms"),
+        ({"quota_bytes": "1KB"}, "quota_bytes"),
+        ({"backup_keep": "3h"}, "backup_keep"),
+        ({"quota": "1GB"}, "did you mean quota_bytes"),
+        ({"log_level": "debug"}, "logger"),
+        ({"secret_file": "missing"}, "secret_file"),
+        ({"secret_file": 7}, "secret_file"),
+        ({"password_file": "file", "password": "text"}, "only one"),
+    ],
+)
+def test_a_wrong_argument_is_named(arguments, named):
+    with pytest.raises(raftkv.InvalidSettings, match=named):
+        raftkv.Node(None, **arguments)
+
+
 def test_the_peer_address_comes_from_the_member_list():
     """Unless the list has the advertised one."""
     options = {"name": "b", "cluster": "a=127.0.0.1:7105,b=127.0.0.1:7106"}
