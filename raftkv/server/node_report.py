@@ -13,7 +13,13 @@ from raftkv.storage.wal.writer import WalWriter
 
 
 def node_report(
-    settings: NodeSettings, node: NodeAssembly, clients: ClientServer, log: WalWriter, backups: BackupSchedule | None
+    settings: NodeSettings,
+    node: NodeAssembly,
+    clients: ClientServer,
+    log: WalWriter,
+    backups: BackupSchedule | None,
+    *,
+    has_peer_port: bool,
 ) -> NodeReport:
     """Return the current report of `node`."""
     free_bytes = total_bytes = None
@@ -34,7 +40,7 @@ def node_report(
         clients_rejected=clients.connections_rejected,
         settings={name: int(value) for name, value in numbers.items() if isinstance(value, int)},
         emulate_redis=settings.emulate_redis,
-        listeners=_listeners(settings, node, clients),
+        listeners=[one for one in _listeners(settings, node, clients) if has_peer_port or one.name != "peer"],
         certificate_expires_at=None if settings.tls is None else settings.tls.expires_at,
         ca_expires_at=None if settings.tls is None else settings.tls.ca_expires_at,
         backup_interval_ms=None if backups is None else backups.interval_ms,

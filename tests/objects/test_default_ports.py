@@ -1,8 +1,9 @@
-"""A node that was told of no cluster joins none, and runs although its default ports are taken."""
+"""A node that was told of no cluster joins none, opens no peer port, and runs although its client port is taken."""
 
 import socket
 
 import pytest
+from structlog.testing import capture_logs
 
 import raftkv
 from raftkv.embedded.node import _DefaultAddress
@@ -19,7 +20,7 @@ def site(tmp_path, own_logging):
 def bare(site, **settings):
     """A node whose default peer and client addresses are those of n1 and n3. Its password keeps the client port."""
     defaults = {"peer": _DefaultAddress(site.peers["n1"]), "client": _DefaultAddress(site.peers["n3"])}
-    return raftkv.Node(site.root / "bare", password="a password", **defaults | settings)
+    return raftkv.Node(site.root / "bare", **{"password": "a password"} | defaults | settings)
 
 
 def occupy(address):
@@ -27,11 +28,30 @@ def occupy(address):
     return socket.create_server((host, int(port)))
 
 
+def test_a_lone_node_neither_holds_nor_needs_the_peer_port(site):
+    with capture_logs() as logs:
+        with occupy(site.peers["n1"]), bare(site) as node:
+            assert site.peers["n3"] in node.url
+        with node, occupy(site.peers["n1"]):
+            assert [one.name for one in node.status().report.listeners] == ["client"]
+    assert "default_ports_taken" not in [event["event"] for event in logs]
+
+
 @pytest.mark.long
-@pytest.mark.parametrize(("taken", "shared"), [("n1", False), ("n3", True)])
-def test_a_node_moves_while_a_default_port_is_in_use(site, taken, shared):
+def test_a_node_that_has_other_members_opens_the_default_peer_port(site):
+    with bare(site, peer=site.peers["n1"], password=None, client=None) as node:
+        member = raftkv.Node(None, name="n2", peer=site.peers["n2"], join=site.peers["n1"], standby=True).start()
+        member._run.crash()
+    member.close()
+    with bare(site, password=None, client=None) as node:
+        assert [one.name for one in node.status().report.listeners] == ["peer"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_node_moves_while_the_default_client_port_is_in_use(site, shared):
     """Its URL and the description for other processes follow it, and it returns with its data."""
-    with occupy(site.peers[taken]), bare(site, shared=shared) as node:
+    with occupy(site.peers["n3"]), bare(site, shared=shared) as node:
         with raftkv.connect(node.url, password="a password") as client:
             client.set("key", "value")
         assert shared or node.portable() != bare(site).portable() == bare(site).portable()

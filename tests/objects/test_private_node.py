@@ -63,7 +63,7 @@ def test_the_socket_is_private_in_an_open_directory_and_goes_with_the_node(site)
         node.client.set("key", "value")
         assert get(node.url, "key") == b"value"
         assert stat.S_IMODE(socket_of(node).parent.stat().st_mode) == 0o700
-        assert [one.name for one in node.status().report.listeners] == ["socket", "peer"]
+        assert [one.name for one in node.status().report.listeners] == ["socket"]
     assert not socket_of(node).parent.exists()
     with pytest.raises(raftkv.Unavailable, match="no node listens there"):
         raftkv.connect(node.url, timeout=0.05).get("key")
@@ -204,7 +204,8 @@ def test_redirecting_a_directory_moves_the_clients_of_its_socket(site):
 @pytest.mark.parametrize("settings", [{}, {"cluster_name": "shop"}, {"client": None, "password": "a password"}])
 def test_a_node_without_a_peer_address_lets_no_node_join(site, settings):
     with bare(site, site.root / "data", **settings) as node:
-        with pytest.raises(raftkv.Unavailable, match=r"peer=.*initial_cluster_state="):
+        reason = r"peer=.*initial_cluster_state=" if "cluster_name" in settings else "cannot reach"
+        with pytest.raises(raftkv.Unavailable, match=reason):
             join(site, password=settings.get("password"), timeout=1)
         assert len(node.status().nodes) == 1
 
