@@ -23,7 +23,7 @@ import sys, time
 began = time.process_time()
 {}
 took = time.process_time() - began
-server = tuple(f"raftkv.{{name}}" for name in "server node replica router raft storage kv.commands".split())
+server = tuple(f"raftkv.{{name}}" for name in "server node raft storage kv.commands".split())
 print([took, sum(name.startswith(server) for name in sys.modules)])
 """
 _FIRST_WRITE: Final = """

@@ -43,7 +43,7 @@ def test_a_frozen_application_is_never_started_as_python(monkeypatch):
         python_executable()
 
 
-@pytest.mark.parametrize("module", ["backup.child", "continuous.worker", "lua.child", "tasks.guard"])
+@pytest.mark.parametrize("module", ["backup.full.child", "backup.upload.worker", "server.lua.child", "tasks.guard"])
 def test_a_frozen_application_stands_in_for_each_child_process(monkeypatch, module):
     hook, calls = str(Path(raftkv.__file__).parent / "pyinstaller" / "rthooks" / "run_child.py"), []
     monkeypatch.setattr(sys, "raftkv_child_flag", None, raising=False)
