@@ -70,6 +70,10 @@ class Tab:
         """Return the text of each element that `selector` matches."""
         return self.evaluate(f"[...document.querySelectorAll({json.dumps(selector)})].map((node) => node.textContent)")
 
+    def resize(self, width, height=900):
+        """Set the size of the window."""
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+
     def reported(self, method):
         """Return the parameters of all events of one kind."""
         return [event["params"] for event in self.events if event.get("method") == method]
@@ -77,8 +81,7 @@ class Tab:
     def screenshot(self, path: Path, scheme="light", width=1180):
         """Save the whole page as a PNG file, in the color `scheme`."""
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
-        height = self.evaluate("document.body.scrollHeight")
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+        self.resize(width, self.evaluate("document.body.scrollHeight"))
         path.write_bytes(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
 
 

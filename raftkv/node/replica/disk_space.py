@@ -42,6 +42,7 @@ CHECKS_BEFORE_TRANSFER = 3
 from the leader's report, confirms it at its next check, and reports that before the third."""
 
 DISK_FULL: Final = "the disk of the leader is full; writes are accepted again when there is space"
+QUOTA_REACHED: Final = "the data has reached the quota"
 FOLLOWERS_FULL: Final = (
     "too many voters have a full disk or have reached their quota; writes are accepted again when there is space"
 )
@@ -157,10 +158,7 @@ class DiskSpace:
         if self._log_full or self.low or self.store_failed:
             return DISK_FULL
         if self.over_quota:
-            return (
-                f"the data has reached the quota of {self.quota_bytes} bytes (quota_bytes); "
-                "delete some, or raise the quota"
-            )
+            return f"{QUOTA_REACHED} of {self.quota_bytes} bytes (quota_bytes); delete some, or raise the quota"
         return FOLLOWERS_FULL if self._overdraft_bytes == 0 and self._raft.role is Role.LEADER else None
 
     @property

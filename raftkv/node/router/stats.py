@@ -61,15 +61,16 @@ class CommandCounters:
     """The counters of one command. `calls` includes the `failed` calls, but not the `rejected` ones.
 
     Args:
+        kind: one of `KINDS`.
         waits: the tally that it shares with all commands of its kind.
-        blocks: whether it is a blocking command.
     """
 
-    __slots__ = ("before_reset", "blocks", "calls", "failed", "rejected", "waited_ms", "waits")
+    __slots__ = ("before_reset", "blocks", "calls", "failed", "kind", "rejected", "waited_ms", "waits")
 
-    def __init__(self, waits: defaultdict[int, int], *, blocks: bool = False) -> None:
+    def __init__(self, kind: str, waits: defaultdict[int, int]) -> None:
+        self.kind = kind
         self.waits = waits
-        self.blocks = blocks
+        self.blocks = kind == "blocking"
         self.calls = self.failed = self.rejected = self.waited_ms = self.before_reset = 0
 
     @property
@@ -112,11 +113,12 @@ class CommandStatistics:
     def __init__(self) -> None:
         self.processed = 0
         self.errors: dict[str, int] = {}
+        self.errors_by_kind = dict.fromkeys(KINDS, 0)
         self.slow_log = SlowLog()
         self._waits: dict[str, defaultdict[int, int]] = {kind: defaultdict(int) for kind in KINDS}
         self._latencies = {kind: Histogram(MILLISECOND_BOUNDS) for kind in KINDS}
         self._counters: dict[str, CommandCounters] = {}
-        self._unknown = CommandCounters(self._waits["other"])
+        self._unknown = CommandCounters("other", self._waits["other"])
         self._by_spelling: dict[bytes, CommandCounters] = {}
         for name, spec in SPECS.items():
             if not spec.subcommands and name != _WRAPPER:
@@ -126,13 +128,15 @@ class CommandStatistics:
         flags = (inside or spec).flags
         if "blocking" in flags or name == "wait":
             kind = "blocking"
+        elif name == "raftkv.session":  # a client's preparation for its first write, which is counted itself
+            kind = "other"
         elif "readonly" in flags:
             kind = "read"
         elif "write" in flags or name == "exec":
             kind = "write"
         else:
             kind = "other" if spec.kind is Kind.CONNECTION else spec.kind.value
-        counters = self._counters[name] = CommandCounters(self._waits[kind], blocks=kind == "blocking")
+        counters = self._counters[name] = CommandCounters(kind, self._waits[kind])
         return counters
 
     def arrived(self, arrivals: deque[Arrival], requests: Sequence[Sequence[bytes]], now_ms: int) -> None:
@@ -221,6 +225,7 @@ class CommandStatistics:
         if code not in errors and len(errors) >= MAX_ERROR_CODES and code not in NODE_ERROR_CODES:
             code = "ERR"
         errors[code] = errors.get(code, 0) + 1
+        self.errors_by_kind[counters.kind] += 1
         # Redis counts an arity error as failed for the few commands that check it themselves, such as PING.
         if self._is_refusal(counters, failure):
             counters.rejected += 1

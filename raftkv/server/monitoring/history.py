@@ -13,7 +13,10 @@ SAMPLES: Final = 300
 
 
 class Sample(Struct, frozen=True, omit_defaults=True):
-    """One interval, which ended at the monotonic time `at_ms`. Latencies are None if nothing was observed."""
+    """One interval, which ended at the monotonic time `at_ms`. Latencies are None if nothing was observed.
+
+    Each reply counts in one rate, so a read or write that got an error counts only as an error. The latencies cover all.
+    """
 
     at_ms: int
     reads_per_s: float
@@ -34,9 +37,9 @@ class History:
         self.samples: deque[Sample] = deque(maxlen=SAMPLES)
         self._last = (now_ms, *self._read())
 
-    def _read(self) -> tuple[int, dict[str, Histogram]]:
+    def _read(self) -> tuple[dict[str, int], dict[str, Histogram]]:
         histograms = {**self._statistics.latencies(), "fsync": self._fsyncs}
-        return sum(self._statistics.errors.values()), {name: each.copy() for name, each in histograms.items()}
+        return self._statistics.errors_by_kind.copy(), {name: each.copy() for name, each in histograms.items()}
 
     def sample(self, now_ms: int) -> None:
         """Record what has happened since the previous call."""
@@ -44,14 +47,15 @@ class History:
         errors, current = self._read()
         self._last = now_ms, errors, current
         added = {name: each.since(last[name]) for name, each in current.items()}
+        failed = {kind: count - last_errors[kind] for kind, count in errors.items()}
         seconds = max(now_ms - last_ms, 1) / 1000
 
         def rate(*kinds: str) -> float:
-            return round(sum(sum(added[kind].counts) for kind in kinds) / seconds, 1)
+            return round(sum(sum(added[kind].counts) - failed[kind] for kind in kinds) / seconds, 1)
 
         def p99_ms(name: str) -> float | None:
             quantile = added[name].quantile(0.99)
             return None if quantile is None else round(1000 * quantile, 2)
 
-        rates = rate("read"), rate("write"), rate("blocking", "other"), round((errors - last_errors) / seconds, 1)
+        rates = rate("read"), rate("write"), rate("blocking", "other"), round(sum(failed.values()) / seconds, 1)
         self.samples.append(Sample(now_ms, *rates, p99_ms("read"), p99_ms("write"), p99_ms("fsync")))

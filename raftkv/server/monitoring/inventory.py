@@ -125,7 +125,12 @@ class _Count:
         self._start = start
         self._idle = asyncio.Event()
         self._idle.set()
-        self._began_s = self._next_s = 0.0
+        self._began_s = self._next_s = self._result_s = time.monotonic()
+
+    @property
+    def age_ms(self) -> int:
+        """The time since the last finished count began."""
+        return round(1000 * (time.monotonic() - self._result_s))
 
     def begin(self) -> None:
         if self._idle.is_set() and time.monotonic() >= self._next_s:
@@ -136,6 +141,7 @@ class _Count:
     def finished(self) -> None:
         now_s = time.monotonic()
         self._next_s = now_s + self._rest_factor * min(now_s - self._began_s, 6)
+        self._result_s = self._began_s
         self._idle.set()
 
     async def wait(self) -> None:
@@ -170,6 +176,11 @@ class Inventory:
         """Like `refresh`, for the number of keys, which only the live page needs."""
         self._runtime.run(self._counting_keys.begin)
         await self._counting_keys.wait()
+
+    def ages_ms(self) -> dict[str, int]:
+        """Return the age of `keys`, `coordination` and `disk`. A count that takes long is repeated seldom."""
+        counts = {"keys": self._counting_keys, "coordination": self._reading, "disk": self._measuring}
+        return {name: count.age_ms for name, count in counts.items()}
 
     def _count_keys(self) -> None:
         if self._replica.ready_to_serve:

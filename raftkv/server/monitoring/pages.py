@@ -15,10 +15,11 @@ from raftkv.kv.replies import CommandError
 from raftkv.server.http import Login
 from raftkv.server.monitoring import history
 from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
+from raftkv.server.monitoring.members import Members, silent_voters
 from raftkv.server.monitoring.node_metrics import inventory_metrics, member_lags, node_metrics, tls_metrics
 from raftkv.server.monotonic import monotonic_ms
 from raftkv.server.runtime import EventLoopRuntime
-from raftkv.server.settings import NodeSettings
+from raftkv.server.settings import TICK_MS, NodeSettings
 from raftkv.server.wiring import NodeIo
 
 _EQUIVALENT_REQUESTS: Final = ([b"raftkv.task.counts"], [b"raftkv.lock.holders", b""])
@@ -35,7 +36,13 @@ class NodePages:
         self._started_s = time.time()
         self._inventory = Inventory(io.node.replica, io.state, runtime, io.data_dir)
         self._history = history.History(io.node.router.statistics, io.wal_writer.fsyncs, monotonic_ms())
-        runtime.repeat(history.INTERVAL_MS, "live page", lambda: self._history.sample(monotonic_ms()))
+        self._members = Members(io.node.health, settings.tuning.heartbeat_ticks * TICK_MS)
+        runtime.repeat(history.INTERVAL_MS, "live page", self._sample)
+
+    def _sample(self) -> None:
+        now_ms = monotonic_ms()
+        self._history.sample(now_ms)
+        self._members.observe(self._io.node.replica.raft.view.nodes, now_ms)
 
     def may_see_names(self, login: Login | None) -> bool:
         """Return whether a request with `login` may see the names of locks and queues.
@@ -70,21 +77,24 @@ class NodePages:
         await self._inventory.refresh()
         await self._inventory.refresh_keys()
         io, found = self._io, self._inventory.coordination
-        replica, status = io.node.replica, io.reporter.status()
+        replica, status = io.node.replica, self._members.shown(io.reporter.status(), monotonic_ms())
+        silent = silent_voters(status)
         return {
             "node": replica.node,
             "now_ms": monotonic_ms(),
             "status": status,
             "voters": len(status.voters),
-            "voters_counting": len(status.counting_voters),
-            "failures_tolerated": status.failures_tolerated,
+            "voters_counting": len(status.counting_voters) - silent,
+            "failures_tolerated": status.failures_tolerated - silent,
             "lags": member_lags(status, replica),
+            "shortages": self._members.shortages(status),
             "clients": io.clients.connected,
             "log_bytes": io.wal_writer.size_bytes,
             "disk": self._inventory.disk,
             "keys": self._inventory.keys,
+            "ages_ms": self._inventory.ages_ms(),
             "quota_bytes": replica.space.quota_bytes,
-            "quota_used_bytes": replica.space.store_bytes,
+            "quota_used_bytes": replica.space.quota_used_bytes,
             "samples": list(self._history.samples),
             "role_changes": [
                 {"at_ms": at_ms, "term": change.term, "leader": change.leader}

@@ -1,6 +1,6 @@
 // Draws the line charts and the time line as SVG. A span is {from, to}, in the milliseconds of Date.now().
 
-const LEFT = 44;
+const LEFT = 54;
 const AXIS_HEIGHT = 20;
 const PLOT_HEIGHT = 140;
 const MAX_GAP_MS = 2500; // a line is interrupted where samples are missing
@@ -56,8 +56,8 @@ function runs(samples, key) {
   return found;
 }
 
-/** Draw one line for each of `series` ({key, label, color}), and mark the times of `elections`. */
-export function drawChart(parent, span, allSamples, series, elections) {
+/** Draw one line for each of `series` ({key, label, color}), the last on top, and mark the times of `elections`. */
+export function drawChart(parent, span, allSamples, series, elections, format = short) {
   const samples = allSamples.filter((sample) => sample.time >= span.from);
   const top = ceiling(Math.max(1, ...samples.flatMap((sample) => series.map(({ key }) => sample[key] ?? 0))));
   const y = (value) => PLOT_HEIGHT - ((PLOT_HEIGHT - 8) * value) / top;
@@ -65,13 +65,13 @@ export function drawChart(parent, span, allSamples, series, elections) {
   for (const value of [0, top / 2, top]) {
     svg.append(
       shape("line", { class: "grid", x1: LEFT, x2: x(span.to), y1: y(value), y2: y(value) }),
-      shape("text", { x: LEFT - 8, y: y(value) + 4, "text-anchor": "end" }, short(value)),
+      shape("text", { x: LEFT - 8, y: y(value) + 4, "text-anchor": "end" }, value ? format(value) : "0"),
     );
   }
   for (const time of elections.filter((each) => each >= span.from)) {
     svg.append(shape("line", { class: "election", x1: x(time), x2: x(time), y1: y(top), y2: y(0) }));
   }
-  for (const { key, color } of [...series].reverse()) {
+  for (const { key, color } of series) {
     for (const run of runs(samples, key).filter((each) => each.some((sample) => sample[key]))) {
       const path = `M${run.map((sample) => `${x(sample.time).toFixed(1)},${y(sample[key]).toFixed(1)}`).join("L")}h0`;
       svg.append(
@@ -81,7 +81,7 @@ export function drawChart(parent, span, allSamples, series, elections) {
     }
   }
   const legend = series.map(({ key, label, color }) =>
-    element("span", "", element("span", `dot ${color}`), label, element("b", "", short(samples.at(-1)?.[key]))),
+    element("span", "", element("span", `dot ${color}`), label, element("b", "", format(samples.at(-1)?.[key]))),
   );
   parent.replaceChildren(svg, element("div", "legend", ...legend));
 }

@@ -8,6 +8,7 @@ const MIN_SPAN_MS = 60e3;
 const MAX_SPAN_MS = 300e3;
 const COLORS = 5;
 const BACKUP_MARGIN_MS = 10e3; // as in raftkv doctor
+const FRESH_MS = 2500; // an older count is shown with its age
 
 const THROUGHPUT = [
   { key: "reads_per_s", label: "Reads", color: "c0" },
@@ -21,11 +22,22 @@ const LATENCY = [
   { key: "fsync_p99_ms", label: "fsync", color: "c2" },
 ];
 const ROLE_COLORS = { leader: "good", follower: "muted", unreachable: "bad", not_admitted: "bad" };
+const SHORTAGES = {
+  quota: { title: "Quota reached", remedy: "Delete data, or raise the setting quota_bytes." },
+  disk: { title: "Disk full", remedy: "Free some space, or enlarge the disk." },
+  voters: { title: "Too many voters are full", remedy: "Give those voters more space." },
+  descriptors: { title: "Too many open files", remedy: "Close some files, or raise the limit (ulimit -n)." },
+  other: { title: "Cannot store writes" },
+};
 
 const byId = (id) => document.getElementById(id);
 const whole = (value) => (value == null ? "–" : value.toLocaleString("en"));
 const plural = (count, noun) => `${whole(count)} ${noun}${count === 1 ? "" : "s"}`;
 const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
+const sentence = (text) => capitalized(text).replace(/\.?$/, ".");
+const names = (list) => new Intl.ListFormat("en").format(list);
+const latency = (ms) => (ms == null ? "–" : ms < 999.5 ? `${short(ms)} ms` : `${short(ms / 1000)} s`);
+const withAge = (text, ms) => (ms < FRESH_MS ? text : `${text}, as of ${duration(ms)} ago`);
 
 let authorization = null; // kept only in this page's memory
 let answeredAt = null;
@@ -53,10 +65,26 @@ function update(node, ...children) {
 /** Fill a table. `columns` maps each heading to the class of its cells. */
 function fillTable(id, columns, rows, emptyText) {
   const classes = Object.values(columns);
-  const row = (tag, cells) => element("tr", "", ...cells.map((cell, at) => element(tag, classes[at], cell)));
+  const headings = Object.keys(columns);
+  const cell = (tag, content, at) => {
+    const node = element(tag, classes[at], content);
+    node.dataset.heading = headings[at];
+    return node;
+  };
+  const row = (tag, contents) => element("tr", "", ...contents.map((content, at) => cell(tag, content, at)));
   const empty = Object.assign(element("td", "empty", emptyText), { colSpan: classes.length });
   const body = rows.length ? rows.map((cells) => row("td", cells)) : [element("tr", "", empty)];
-  update(byId(id), element("thead", "", row("th", Object.keys(columns))), element("tbody", "", ...body));
+  update(byId(id), element("thead", "", row("th", headings)), element("tbody", "", ...body));
+}
+
+/** Stack the cells of each table that would otherwise have columns out of view. */
+function fitTables() {
+  for (const box of document.querySelectorAll(".scroll")) {
+    const { scrollTop } = box;
+    box.classList.remove("stacked");
+    box.classList.toggle("stacked", box.scrollWidth > box.clientWidth);
+    if (box.scrollTop !== scrollTop) box.scrollTop = scrollTop;
+  }
 }
 
 function colorOf(status, name) {
@@ -72,14 +100,61 @@ function showHealth(text, color) {
   badge.className = `badge ${color}`;
 }
 
-function healthOf({ status, voters, voters_counting, failures_tolerated }) {
-  if (failures_tolerated < 0) return ["No quorum", "bad"];
-  if (!status.leader) return ["No leader", "bad"];
+/** Show a banner for each of `notices` ({title, text, color}). */
+function showNotices(notices) {
+  const banner = ({ title, text, color }) => element("p", `notice ${color}`, element("b", "", `${title}.`), ` ${text}`);
+  update(byId("notices"), ...notices.map(banner));
+}
+
+/** A follower needs only its leader, which may well reach the voters that the follower does not. */
+const cannotCommit = ({ node, status, failures_tolerated }) =>
+  !status.leader || (status.leader === node && failures_tolerated < 0);
+
+function outageNotice({ node, status, failures_tolerated }) {
+  const isMissing = ({ membership, role }) => membership === "voter" && (role === "silent" || role === "unreachable");
+  const missing = status.nodes.filter(isMissing).map(({ name }) => name);
+  const fallback = failures_tolerated < 0 && missing.length ? `waiting for ${names(missing)}` : "waiting for an election";
+  const state = status.leader ? "cannot reach a majority of the voters" : "has no leader";
+  const text = `${node} ${state}; ${status.waiting || fallback}.`; // a member's name may follow, and keeps its case
+  return { title: "Writes cannot succeed at this node", text, color: "bad" };
+}
+
+/** Return a notice for each cause of a shortage, with the leader's first. Only the leader refuses writes. */
+function shortageNotices(overview) {
+  const { status, shortages } = overview;
+  const leaders = shortages.find(({ node }) => node === status.leader);
+  return [...new Set([leaders ?? [], shortages].flat().map(({ cause }) => cause))].map((cause) => {
+    const members = shortages.filter((each) => each.cause === cause);
+    const { title, remedy = sentence(members[0].reason) } = SHORTAGES[cause];
+    let effect = leaders || cannotCommit(overview) ? "" : "The leader still accepts writes. ";
+    if (leaders?.cause === cause) {
+      effect = leaders.refuses_all
+        ? "All writes are refused, and reads still succeed. "
+        : "Writes that add data are refused. Reads and deletions still succeed. ";
+    }
+    const where = cause === "voters" ? "" : ` on ${names(members.map(({ node }) => node))}`;
+    return { badge: title, title: title + where, text: effect + remedy, color: leaders ? "bad" : "warn" };
+  });
+}
+
+function noticesOf(overview) {
+  const refusal = overview.status.shards?.refusal;
+  return [
+    ...(cannotCommit(overview) ? [outageNotice(overview)] : []),
+    ...(refusal ? [{ title: "This group does not serve", text: sentence(refusal), color: "bad" }] : []),
+    ...shortageNotices(overview),
+  ];
+}
+
+function healthOf(overview) {
+  const { status, voters, voters_counting, failures_tolerated } = overview;
+  if (cannotCommit(overview)) return [failures_tolerated < 0 ? "No quorum" : "No leader", "bad"];
   const groups = status.shards?.groups ?? [];
   const down = groups.filter((group) => !group.serving).length;
   if (status.shards?.refusal) return [status.shards.suspended ? "Suspended" : "No slots", "bad"];
   if (down) return [`${plural(down, "group")} not serving`, "bad"];
-  if (status.nodes.some((node) => node.disk_full)) return ["Disk full", "bad"];
+  const [shortage] = shortageNotices(overview);
+  if (shortage) return [shortage.badge, shortage.color];
   if (groups.some((group) => groupHealth(group)[1] !== "good")) return ["Degraded", "warn"];
   const normal = status.nodes.every((node) => node.role === "leader" || node.role === "follower");
   if (!normal || voters_counting !== voters) return ["Degraded", "warn"];
@@ -122,21 +197,24 @@ function showGroups(shards) {
 
 function showTiles(overview) {
   const { status, voters, voters_counting, failures_tolerated: spare, samples, clients, disk, log_bytes } = overview;
-  const { keys, quota_bytes: quota, quota_used_bytes: used } = overview;
+  const { keys, quota_bytes: quota, quota_used_bytes: used, ages_ms: ages } = overview;
   const last = samples.at(-1) ?? {};
   const tolerance = spare < 0 ? "no majority" : spare ? `survives ${plural(spare, "failure")}` : "survives no failure";
-  const requests = last.reads_per_s + last.writes_per_s + last.others_per_s || 0;
+  const requests = last.reads_per_s + last.writes_per_s + last.others_per_s + last.errors_per_s || 0;
+  const free = disk ? withAge(`${bytes(disk.free_bytes)} of disk free`, ages.disk) : "";
+  const share = quota ? `${Math.floor((100 * used) / quota)}% of ${bytes(quota)} quota` : "no quota";
+  const age = keys == null || ages.keys < FRESH_MS ? [] : [element("div", "", `counted ${duration(ages.keys)} ago`)];
   const tiles = [
     ["Leader", status.leader ?? "none", `term ${whole(status.term)}`],
     ["Voters that count", `${voters_counting} of ${voters}`, tolerance],
     ["Requests per second", short(requests), plural(clients, "client")],
-    ["Write latency", last.write_p99_ms == null ? "–" : `${short(last.write_p99_ms)} ms`, "99th percentile"],
-    ["State and log", disk ? bytes(disk.store_bytes + log_bytes) : "–", disk ? `${bytes(disk.free_bytes)} free` : ""],
-    ["Keys", whole(keys), quota ? `${Math.floor((100 * used) / quota)}% of ${bytes(quota)} quota` : "no quota"],
+    ["Write latency", latency(last.write_p99_ms), "99th percentile"],
+    ["State and log", disk ? bytes(disk.store_bytes + log_bytes) : "–", free],
+    ["Keys", whole(keys), ...age, share],
   ];
   if (status.report?.backup_log) tiles.push(backupTile(status.report.backup_log));
-  const tile = ([title, value, note]) =>
-    element("div", "", element("dt", "", title), element("dd", "value", value), element("dd", "note", note));
+  const tile = ([title, value, ...note]) =>
+    element("div", "", element("dt", "", title), element("dd", "value", value), element("dd", "note", ...note));
   update(byId("tiles"), ...tiles.map(tile));
 }
 
@@ -146,7 +224,7 @@ function showMembers({ status, lags }) {
     memberLabel(status, node.name),
     element("span", `badge ${ROLE_COLORS[node.role] ?? "warn"}`, node.role.replaceAll("_", " ")),
     node.membership,
-    node.client || "–",
+    node.client || (node.peer ? `${node.peer} (peer)` : "–"),
     node.release || "–",
     whole(node.applied),
     whole(Object.hasOwn(lags, node.name) ? lags[node.name] : null),
@@ -181,22 +259,23 @@ function showElections(status, span, periods) {
     const led = duration(period.to - period.from) + (at === periods.length - 1 ? " so far" : "");
     return [[day + clock(period.from), memberLabel(status, period.leader), whole(period.term), gap, led]];
   });
-  const columns = { Since: "", Leader: "", Term: "number", "Leaderless before": "number", "Led for": "number" };
+  const columns = { Since: "", Leader: "", Term: "number", "Election took": "number", "Led for": "number" };
   fillTable("elections", columns, rows.reverse(), "This node has not seen a leader yet.");
 }
 
-function showCoordination({ status, coordination: totals, task_states: states }, named) {
+function showCoordination({ status, coordination: totals, task_states: states, ages_ms: ages }, named) {
   const found = named ?? totals;
   const elsewhere = status.shards && status.shards.group !== "home" ? "Only the home group has these." : null;
   const unreadable = status.shards?.refusal ? "The group is suspended." : "This node has no state now.";
   const missing = elsewhere ?? (found ? null : unreadable);
   const hidden = named ? null : "Names are hidden.";
   const part = (listed, all) => (named && listed < all ? `, ${listed} shown` : "");
+  const dated = (text) => withAge(text, ages.coordination);
   byId("locks-note").textContent = found
-    ? `${whole(found.held)} held, ${whole(found.waiters)} waiting${part(found.locks.length, found.held)}`
+    ? dated(`${whole(found.held)} held, ${whole(found.waiters)} waiting${part(found.locks.length, found.held)}`)
     : "";
   byId("queues-note").textContent = found
-    ? plural(found.queue_count, "queue") + part(found.queues.length, found.queue_count)
+    ? dated(plural(found.queue_count, "queue") + part(found.queues.length, found.queue_count))
     : "";
   fillTable(
     "locks",
@@ -228,23 +307,23 @@ function show(overview, named) {
   document.title = `${status.cluster} · ${overview.node} · raftkv`;
   byId("cluster").textContent = status.cluster;
   byId("viewpoint").textContent = `as seen by ${overview.node}${status.shards ? ` of ${status.shards.group}` : ""}`;
-  const refusal = status.shards?.refusal;
-  Object.assign(byId("notice"), { hidden: !refusal, textContent: refusal ? `${capitalized(refusal)}.` : "" });
+  showNotices(noticesOf(overview));
   byId("login").hidden = !overview.names_need_login || authorization !== null;
   showHealth(...healthOf(overview));
   showGroups(status.shards);
   showTiles(overview);
   showMembers(overview);
   drawChart(byId("throughput"), span, samples, THROUGHPUT, elections);
-  drawChart(byId("latency"), span, samples, LATENCY, elections);
+  drawChart(byId("latency"), span, samples, LATENCY, elections, latency);
   showElections(status, span, periods);
   showCoordination(overview, named);
+  fitTables();
 }
 
 function showProblem(badge, text) {
   const age = answeredAt === null ? "" : ` The values below are from ${clock(answeredAt)}.`;
   showHealth(badge, "bad");
-  Object.assign(byId("notice"), { hidden: false, textContent: text + age });
+  showNotices([{ title: badge, text: text + age, color: "bad" }]);
   document.querySelector("main").className = "stale";
 }
 
@@ -273,7 +352,7 @@ async function refresh() {
   let overview, named;
   try {
     const response = await request("overview");
-    if (!response.ok) return showProblem("Not ready", `${capitalized((await response.text()).trim() || "error")}.`);
+    if (!response.ok) return showProblem("Not ready", sentence((await response.text()).trim() || "error"));
     overview = await response.json();
     named = await fetchNames(overview);
   } catch {
@@ -297,4 +376,5 @@ byId("login").addEventListener("submit", (event) => {
   authorization = `Basic ${btoa(String.fromCharCode(...encoded))}`;
   byId("password").value = byId("login-error").textContent = "";
 });
+addEventListener("resize", fitTables);
 poll();
