@@ -11,6 +11,7 @@ its own copy of the state. The cluster's nodes never run the user's code.
     contact.py           ends its plain queries when the state no longer follows the cluster
     programs.py          lists the command versions that each process supports
     state.py             applies records to a machine: versions, rollback, determinism checks
+    flat_copy.py         a copy of a state without nested parts, for quick rollbacks
     replay_rules.py      decides whether a replay by an edited class replaces the stored state
     records.py           the stored format of records and snapshots
     outcomes.py          compares what calls did in this process with what the journal records
