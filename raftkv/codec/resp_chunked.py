@@ -7,7 +7,7 @@ at once would also block the loop.
 
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
-from typing import Final
+from typing import Any, Final
 
 from raftkv.codec.resp import begin_array, encode_replies, encode_short_strings
 from raftkv.kv.replies import Named, Pairs, Reply, SetReply
@@ -24,6 +24,10 @@ NESTED: Final = frozenset((list, dict, SetReply, Pairs, Named))
 
 _SHORT_VALUES: Final = 16
 _RELEASED_VALUES: Final = 128
+_ENTRIES_PER_STEP: Final = 128
+_STRING_FORMAT: Final = b"$%d\r\n%b\r\n"
+_ENTRY_FORMATS: Final = [b"*2\r\n%b*%d\r\n%b" % (_STRING_FORMAT, count, _STRING_FORMAT * count) for count in range(33)]
+"""The format of a stream's entry, by the number of its fields and values."""
 
 
 def is_short(reply: Reply) -> bool:
@@ -57,8 +61,21 @@ class ChunkedEncoder:
                 made.append(strings or encode_replies(values, self._protocol))
                 room -= len(values)
             else:
-                room = self._take_some(values, room, made)
+                room = self._take_entries(values, room, made)
         return made[0] if len(made) == 1 else b"".join(made)
+
+    def _take_entries(self, values: list[Reply], room: int, made: list[bytes]) -> int:
+        """Like `_take_some`, and quicker while `values` are small entries of a stream."""
+        at = 0
+        while room > 0 and (encoded := _encode_entries(values[at : at + _ENTRIES_PER_STEP])):
+            made.append(encoded)
+            at += _ENTRIES_PER_STEP
+            room -= encoded.count(b"\r\n") // 2 + (len(encoded) >> _VALUE_BYTES_SHIFT)
+        if at < len(values):
+            if not at:
+                return self._take_some(values, room, made)
+            self._open.append(_drained(values[at:]))
+        return room
 
     def _take_some(self, values: list[Reply], room: int, made: list[bytes]) -> int:
         """Encode `values` into `made` until the budget `room` is used up, and return the remaining budget.
@@ -85,6 +102,26 @@ class ChunkedEncoder:
         if inside is not None:
             self._open.append(inside)
         return room
+
+
+def _encode_entries(values: list[Any]) -> bytes:
+    """Return nothing unless each of the `values` is an ID and a list of a few strings, and all fit a chunk."""
+    if set(map(type, values)) != {list} or set(map(len, values)) != {2}:
+        return b""
+    _, fields = zip(*values, strict=True)
+    if set(map(type, fields)) != {list} or max(map(len, fields)) >= len(_ENTRY_FORMATS):
+        return b""
+    strings: list[Any] = []
+    for entry_id, own in values:
+        strings.append(entry_id)
+        strings += own
+    if set(map(type, strings)) != {bytes}:
+        return b""
+    arguments = strings * 2
+    arguments[::2], arguments[1::2] = map(len, strings), strings
+    if sum(arguments[::2]) > CHUNK_VALUES << _VALUE_BYTES_SHIFT:
+        return b""
+    return b"".join([_ENTRY_FORMATS[len(own)] for own in fields]) % tuple(arguments)
 
 
 def _are_flat_and_small(values: list[Reply]) -> bool:

@@ -249,6 +249,10 @@ class Keyspace(Values):
         """Like `elements`, for only one `part` of a range that has `count` rows."""
         return map(itemgetter(part), self.elements(start, end))
 
+    def count_few(self, start: bytes, end: bytes) -> int:
+        """Return the number of `elements` in a range that is known to have few. Raises like `visit`."""
+        return sum(1 for _ in self.elements(start, end))
+
     def collects_nothing(self) -> None:
         """Declare that this read keeps no element that it visits, except those that pass through `collected`."""
 

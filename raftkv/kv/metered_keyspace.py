@@ -43,6 +43,12 @@ class MeteredKeyspace(Keyspace):
         self._unpaid += SEEK_STEPS
         return super().elements(start, end, backwards=backwards)
 
+    def count_few(self, start: bytes, end: bytes) -> int:
+        count = len([*self._rows.scan(start, end)]) if start < end else 0
+        self.work(SEEK_STEPS)
+        self.spend(count)
+        return count
+
     def _counted(self, found: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
         for row in found:
             size = len(row[0]) + len(row[1])

@@ -8,7 +8,8 @@ One conformance suite checks these guarantees for both, with and without the wri
 * `scan`, `view` and `checkpoint` are point-in-time snapshots: later writes do not appear in them.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, compress, count
 from pathlib import PurePath
 from typing import Final, Literal, Protocol
 
@@ -68,6 +69,12 @@ def column(rows: Rows, start: bytes, end: bytes, count: int, part: Part) -> Iter
     """
     read: Callable[[bytes, bytes, int, Part], Iterator[bytes]] | None = getattr(rows, "column", None)
     return None if read is None else read(start, end, count, part)
+
+
+def followed_by[Item](items: Iterator[Item], rest: Callable[[int], Iterable[Item]]) -> Iterator[Item]:
+    """Iterate over `items`, and then over ``rest(their number)``. Unlike a generator, it runs no Python for an item."""
+    numbers = count(1)
+    return chain(compress(items, numbers), chain.from_iterable(rest(next(numbers) - 1) for _ in range(1)))
 
 
 class View(Rows, Protocol):

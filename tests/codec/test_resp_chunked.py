@@ -82,3 +82,17 @@ def test_many_strings_are_encoded_like_single_ones(count: int, odd: Reply) -> No
     while not encoder.done:
         chunks.append(encoder.take())
     assert b"".join(chunks) == encode_replies([values], 2) == expected
+
+
+@pytest.mark.parametrize(
+    "other",
+    [[b"%b", []], [b"1-1", None], [b"1-1", [b"f", 1]], [1, [b"f"]], [b"1-1", [b"v"] * 40], [b"1-1", [b"v"], 3], b"v"],
+)
+def test_entries_of_a_stream_are_encoded_together(monkeypatch, other):
+    """Only those that follow a value of another form are weighed one by one."""
+    wanted = [[[b"%d-0" % number, [b"f\r\n", b"%d"] * (number % 3)] for number in range(300)] + [other]]
+    expected, weight, weighed = encode_replies(wanted, 3), resp_chunked._weight, []
+    monkeypatch.setattr(resp_chunked, "CHUNK_VALUES", 299)
+    monkeypatch.setattr(resp_chunked, "_weight", lambda reply, most: weighed.append(reply) or weight(reply, most))
+    assert b"".join(taken(wanted, 3)) == expected
+    assert len(weighed) < 50

@@ -7,6 +7,7 @@ import pytest
 from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.encoding import RANKS_ROW, value_key
+from raftkv.kv.metered_keyspace import MeteredKeyspace
 from raftkv.kv.replies import OK, Failure
 from raftkv.kv.restore import begin_restored_state
 from raftkv.kv.state_machine import KvMachine
@@ -271,3 +272,11 @@ def test_a_search_visits_few_rows():
         "ZREVRANGEBYLEX names + - LIMIT 3000 1": [b"2999"],
     }
     assert {request: driver.read(request) for request in requests} == requests
+
+
+def test_a_read_counts_from_the_nearer_end_of_its_bucket(monkeypatch):
+    driver, count_few, counted = Driver(), MeteredKeyspace.count_few, []
+    driver.write("ZADD z " + " ".join(f"{1024 + number} m{number}" for number in range(640)))
+    monkeypatch.setattr(MeteredKeyspace, "count_few", lambda *at: counted.append(count_few(*at)) or counted[-1])
+    assert [driver.read(f"ZRANK z m{number}") for number in range(640)] == [*range(640)]
+    assert max(counted[64:-64]) <= 32

@@ -43,6 +43,7 @@ from raftkv.kv.types.stream import (
     following_id,
     foresee,
     format_id,
+    formatted_entries,
     open_stream,
     parse_bound,
     parse_id,
@@ -207,8 +208,7 @@ class Range(Read, frozen=True, array_like=True, gc=False, tag=202):
         if self.count == 0:
             return NO_ARRAY
         foresee(keys, stream, self.start, self.end, self.count)
-        found = entries(keys, stream, self.start, self.end, backwards=self.backwards)
-        return [entry_reply(entry_id, fields) for entry_id, fields in islice(found, self.count)]
+        return formatted_entries(keys, stream, self.start, self.end, self.count, backwards=self.backwards)
 
 
 class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):

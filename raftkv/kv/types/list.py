@@ -25,7 +25,7 @@ from raftkv.kv.cost_limits import UNCOUNTED_ELEMENT_BYTES
 from raftkv.kv.keyspace import SEEK_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 from raftkv.kv.size_limits import SIZE_LIMITS
-from raftkv.kv.store import ROW_VALUES
+from raftkv.kv.store import ROW_VALUES, followed_by
 from raftkv.kv.types.collection import Collection
 
 MAX_LIST_STEPS: Final = SIZE_LIMITS.list_steps
@@ -78,14 +78,10 @@ def between(keys: Keyspace, elements: Collection, start: int, stop: int, *, back
 
 
 def _complete(values: Iterator[bytes], start: int, stop: int) -> Iterator[bytes]:
-    """Yield `values`, and check that there are `stop - start` of them."""
-    found = start
+    """Iterate over `values`, and check that there are `stop - start` of them."""
     # Never read past the last row: finding the next one may mean skipping millions of tombstones.
-    for value in islice(values, max(stop - start, 0)):
-        yield value
-        found += 1
-    if found < stop:
-        _missing()
+    size = max(stop - start, 0)
+    return followed_by(islice(values, size), lambda found: _missing() if found < size else ())
 
 
 def bounded(

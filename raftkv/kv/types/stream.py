@@ -18,7 +18,7 @@ import re
 import struct
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -55,6 +55,7 @@ _NUMBER: Final = re.compile(rb"[ \t\n\v\f\r]*([+-]?[0-9]+)")
 
 _metadata = struct.Struct(">QQQQQQQ")
 _id = struct.Struct(">QQ")
+_entry_row = struct.Struct(f">{_ENTRY_AT}xQQ")
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(list[bytes])
 
@@ -235,6 +236,22 @@ def entries(
     """Iterate over the entries with start <= ID <= end, ascending or descending."""
     for name, value in _rows(keys, stream, start, end, backwards=backwards):
         yield _id_at(name), _fields(keys, value)
+
+
+def formatted_entries(
+    keys: Keyspace, stream: Stream, start: Id, end: Id, count: int | None, *, backwards: bool
+) -> list[Any]:
+    """Return up to `count` of the `entries`, each as [formatted ID, fields]. It makes no Python call for an entry."""
+    found, id_in, decode = [], _entry_row.unpack, _decoder.decode
+    for name, value in islice(_rows(keys, stream, start, end, backwards=backwards), count):
+        try:
+            entry_id, fields = id_in(name), decode(value)
+        except struct.error, msgspec.DecodeError:
+            entry_id, fields = _id_at(name), _fields(keys, value)  # these report the damage
+        if len(fields) > _FEW_FIELDS:
+            keys.work(len(fields) >> 2)
+        found.append([b"%d-%d" % entry_id, fields])
+    return found
 
 
 def foresee(keys: Keyspace, stream: Stream, start: Id, end: Id, count: int | None) -> None:

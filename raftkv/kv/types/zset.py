@@ -39,6 +39,7 @@ MEMBERS: Final = b"m"
 _SCORE_AT: Final = PREFIX_BYTES + 1
 _MEMBER_AT: Final = _SCORE_AT + SCORE_BYTES
 _PAGE_ROWS: Final = 512
+_COMPARED_BYTES: Final = _MEMBER_AT + 32
 
 _DECODE_SHIFT: Final = 9
 """Decoding 2**9 bytes of a packed set is one step of work."""
@@ -462,7 +463,14 @@ def _rows_before(keys: Keyspace, found: Collection, row: bytes) -> int | None:
     bucket = find_bucket(keys, found, row)
     if bucket is None:
         return None
-    return bucket.rank + sum(1 for _ in keys.elements(bucket.start, row))
+    if isinstance(keys, Changes):  # the rows that an entry visits are charged, so they are part of the machine's rules
+        return bucket.rank + sum(1 for _ in keys.elements(bucket.start, row))
+    low, own, high = (
+        int.from_bytes(name[:_COMPARED_BYTES].ljust(_COMPARED_BYTES, b"\0")) for name in (bucket.start, row, bucket.end)
+    )
+    if own - low <= high - own:  # that side probably has fewer rows
+        return bucket.rank + keys.count_few(bucket.start, row)
+    return bucket.rank + bucket.size - keys.count_few(row, bucket.end)
 
 
 def covers_all(keys: Keyspace, found: Collection, span: Span) -> bool:

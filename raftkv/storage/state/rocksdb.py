@@ -43,7 +43,7 @@ from msgspec import Struct
 from raftkv.errors import Busy, DirectoryInUse, DiskFull, StateDamaged, StorageError
 from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.encoding import STATE_ROW
-from raftkv.kv.store import ROW_KEYS, Part, Ranges, Writes
+from raftkv.kv.store import ROW_KEYS, Part, Ranges, Writes, followed_by
 from raftkv.storage.descriptors import StoreLacksDescriptors, is_shortage
 from raftkv.storage.disk import temp_directory
 from raftkv.storage.state import blob_files, checkpoints, exit_handlers
@@ -220,6 +220,10 @@ class RocksStore:
         with self._writing:
             rows = _CollectionScan(self, self._churned.known(prefix), start, end, backwards).rows()
         return rows if limit is None else islice(rows, limit)
+
+    def lasting_scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """See `raftkv.kv.store.lasting_scan`. It passes any number of deleted rows, because it cannot start again."""
+        return self._iterator(end).rows(start, end, None, backwards=False)
 
     def count(self, start: bytes, end: bytes) -> int:
         return self._iterator(end).count(start, end)
@@ -688,12 +692,11 @@ class RocksView:
 
     def column(self, start: bytes, end: bytes, count: int, part: Part) -> Iterator[bytes]:
         """See `raftkv.kv.store.column`."""
-        found = 0
-        for item in self._unchecked("keys" if part == ROW_KEYS else "values", start, end):
-            found += 1
-            yield item
-        if found < count:
-            yield from map(itemgetter(part), islice(self.scan(start, end), found, None))
+
+        def rest(found: int) -> Iterable[bytes]:
+            return map(itemgetter(part), islice(self.scan(start, end), found, None)) if found < count else ()
+
+        return followed_by(self._unchecked("keys" if part == ROW_KEYS else "values", start, end), rest)
 
     def _unchecked(self, method: Literal["keys", "values", "items"], start: bytes, end: bytes) -> Iterator[Any]:
         """Iterate quickly over the beginning of a range: nothing once the store has been written, and at most up to a

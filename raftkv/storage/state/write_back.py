@@ -52,7 +52,7 @@ from msgspec import Struct
 
 from raftkv.errors import Busy, StorageError
 from raftkv.kv.encoding import ELEMENTS
-from raftkv.kv.store import Head, Ranges, Rows, Store, View, Writes
+from raftkv.kv.store import Head, Ranges, Rows, Store, View, Writes, lasting_scan
 from raftkv.storage.state.directory import Engine
 from raftkv.storage.state.string_headers import StringHeaders
 from raftkv.support.threads import current
@@ -220,11 +220,11 @@ class WriteBackStore:
     def lasting_scan(self, start: bytes, end: bytes) -> Iterator[_Row]:
         """See `raftkv.kv.store.lasting_scan`. The writer does not know of this scan, so it copies its dirty rows."""
         overlay = self._local_overlay()
-        names = [overlay.names[place] for place in _places(overlay.names, start, end)]
-        if not names:
-            return self.inner.scan(start, end)
-        copy = _Overlay({name: overlay.rows[name] for name in names}, names, self)
-        return copy.scan(self.inner, start, end, None, False)
+        places, stored = _places(overlay.names, start, end), lasting_scan(self.inner, start, end)
+        if not places:
+            return stored
+        names = overlay.names[places.start : places.stop]
+        return _Overlay(overlay.rows.copy(), names, self).merged(stored, range(len(names)), False)
 
     def count(self, start: bytes, end: bytes) -> int:
         if current.reads_locally:
@@ -421,10 +421,11 @@ class _Overlay:
     def scan(self, inner: Rows, start: bytes, end: bytes, limit: int | None, backwards: bool) -> Iterator[_Row]:
         """Scan `inner` as these rows change it."""
         places = _places(self.names, start, end)
-        rows = self._merged(inner.scan(start, end, backwards=backwards), places, backwards)
+        rows = self.merged(inner.scan(start, end, backwards=backwards), places, backwards)
         return rows if limit is None else islice(rows, limit)
 
-    def _merged(self, stored: Iterator[_Row], places: range, backwards: bool) -> Iterator[_Row]:
+    def merged(self, stored: Iterator[_Row], places: range, backwards: bool) -> Iterator[_Row]:
+        """Iterate over `stored`, as the rows at `places` of `names` change it."""
         row = next(stored, None)
         for name in map(self.names.__getitem__, reversed(places) if backwards else places):
             while row is not None and (row[0] > name if backwards else row[0] < name):
