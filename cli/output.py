@@ -2,9 +2,7 @@
 
 import os
 import re
-import shutil
 import sys
-import textwrap
 from collections.abc import Iterable
 from typing import TextIO
 
@@ -78,13 +76,19 @@ def print_line(text: str, *, err: bool = False) -> None:
 
 def terminal_width() -> int | None:
     """Return the number of columns of standard output, or None if it is not a terminal."""
-    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+    if not sys.stdout.isatty():
+        return None
+    import shutil  # slow to import
+
+    return shutil.get_terminal_size().columns
 
 
 def print_paragraph(text: str, indent: int = 2) -> None:
     """Like `print_line`, but complete a node's advice, and on a terminal wrap all but command lines."""
     shown, width = printable(complete_node_advice(text)), terminal_width()
     if width is not None:
+        import textwrap
+
         # A shell would run the first half of a broken command line. `printable` has left no NUL.
         shown = _COMMAND_LINE.sub(lambda found: found[0].replace(" ", "\0"), shown)
         shown = textwrap.fill(

@@ -38,7 +38,8 @@ from raftkv_cli.backup.rollback import rollback
 from raftkv_cli.backup.wait import wait
 from raftkv_cli.config.backup_location import open_location
 from raftkv_cli.config.file import config_option
-from raftkv_cli.config.options import PREFIX, AddressType, NameType, warn_of_ignored
+from raftkv_cli.config.node_types import AddressType, NameType
+from raftkv_cli.config.options import PREFIX, warn_of_ignored
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.hints import shell_line, shell_word

@@ -42,7 +42,8 @@ from raftkv_cli.commands.init_plan import (
     read_written,
 )
 from raftkv_cli.commands.tls import days_option, directory_argument, listed, quoted
-from raftkv_cli.config.options import AddressType, NameType, warn_of_ignored
+from raftkv_cli.config.node_types import AddressType, NameType
+from raftkv_cli.config.options import warn_of_ignored
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, UserPath
 from raftkv_cli.hints import shell_word
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from raftkv.errors import InvalidSettings
-from raftkv_cli.config.options import NameType
+from raftkv_cli.config.node_types import NameType
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.output import print_line
 

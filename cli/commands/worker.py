@@ -16,7 +16,7 @@ from raftkv.support.resources import usable_cpus
 from raftkv.tasks.child import LOG_FORMAT
 from raftkv.tasks.health import serving_probes
 from raftkv.tasks.worker import MAX_CONCURRENCY, Worker
-from raftkv_cli.config.options import AddressType
+from raftkv_cli.config.node_types import AddressType
 from raftkv_cli.config.value_types import Seconds, Size
 
 

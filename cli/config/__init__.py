@@ -4,9 +4,11 @@
 
     node_password  keeps a client's login from becoming the cluster's password
     options        options that also read an environment variable and a settings file, and their error reporting
-    file           the --config option and the validation of TOML settings files
+    file           the --config option
+    file_check     the validation of TOML settings files
     reread         reads a running node's settings again
     value_types    paths with ``~``, durations and sizes
+    node_types     names, addresses and lists of members
     login_options  the --user and password options
     server_option  the --server and --timeout options, and the client that they configure
     peer_options   the options with which an operator reaches the peer ports

@@ -17,8 +17,6 @@ from raftkv.client.direct import DirectConnection
 from raftkv.client.url import Settings
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
-from raftkv.net.loopback import HOST, Ports
-from raftkv.server.settings import MAX_INITIAL_MEMBERS
 from raftkv.support.text.files import expand_path
 from raftkv_cli.config.options import found_in
 
@@ -30,6 +28,9 @@ def development_nodes(settings: Settings) -> list[str]:
     """Return the client addresses of the development cluster whose n1 `settings` name, or none."""
     if settings.password is not None:
         return _recorded_nodes(str(settings.addresses[0]))
+    from raftkv.net.loopback import HOST, Ports  # these are slow to import
+    from raftkv.server.settings import MAX_INITIAL_MEMBERS
+
     ports = Ports.from_base(settings.addresses[0].port, MAX_INITIAL_MEMBERS)
     planned = {
         f"{HOST}:{client}": (f"n{number}", f"{HOST}:{peer}")

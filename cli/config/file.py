@@ -5,39 +5,15 @@ is a value of the wrong type or out of range, even if an option or variable over
 once, except that a TOML syntax error ends the parsing.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
-from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings_file import Kind, SettingsFile
-from raftkv.support.text.toml import read_toml
-from raftkv_cli.config.options import (
-    PREFIX,
-    AddressType,
-    ContactsType,
-    MembersType,
-    Setting,
-    described,
-    found_in,
-    settings_of,
-)
-from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size, UserPath
-
-_KINDS: Final[dict[type, Kind]] = {  # subclasses come first
-    Milliseconds: Kind.DURATION,
-    Size: Kind.SIZE,
-    click.types.IntParamType: Kind.INTEGER,
-    click.types.BoolParamType: Kind.FLAG,
-    click.Path: Kind.PATH,
-    PathOrUrlType: Kind.PATH_OR_URL,
-    AddressType: Kind.ADDRESS,
-    ContactsType: Kind.ADDRESS,
-    MembersType: Kind.MEMBERS,
-}
+from raftkv_cli.config.options import PREFIX, Setting, found_in, settings_of
+from raftkv_cli.config.value_types import UserPath
 
 
 class _OneFile(UserPath):
@@ -68,6 +44,9 @@ def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -
     found = found_in(ctx)
     if not files:
         return
+    from raftkv.support.text.toml import read_toml  # these are slow to import
+    from raftkv_cli.config.file_check import checked
+
     found.file = files[0]
     try:
         if len(files) > 1:
@@ -80,29 +59,3 @@ def _use(ctx: click.Context, option: click.Parameter, files: tuple[Path, ...]) -
     values = found.values = checked(document, files[0], settings_of(ctx.find_root().command), ctx)
     own = [one for one in ctx.command.params if isinstance(one, Setting)]
     ctx.default_map = {str(one.name): values[one.key] for one in own if one.key in values}
-
-
-def checked(
-    document: Mapping[str, object], path: Path, known: Mapping[str, Setting], ctx: click.Context
-) -> dict[str, object]:
-    """Return the valid values in `document` by key, and report the others to the `SettingsProblems` of `ctx`."""
-    reading = click.Context(ctx.command, parent=ctx)  # a context in which every value's source is the file
-
-    def convert(key: str, value: object) -> object:
-        setting = known[key]
-        reading.set_parameter_source(str(setting.name), ParameterSource.DEFAULT_MAP)
-        try:
-            return setting.type(value, setting, reading)
-        except click.BadParameter as error:
-            raise InvalidSettings(described(error, setting, reading)) from error
-
-    file = SettingsFile(document, path, {key: _kind(setting) for key, setting in known.items()}, convert)
-    found = found_in(ctx)
-    found.unusable |= file.unusable
-    if file.problems:
-        found.report("\n".join(file.problems))
-    return file.values
-
-
-def _kind(setting: Setting) -> Kind:
-    return next((kind for click_type, kind in _KINDS.items() if isinstance(setting.type, click_type)), Kind.TEXT)

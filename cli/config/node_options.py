@@ -19,14 +19,8 @@ from raftkv.server.settings import (
     user_fields,
 )
 from raftkv.server.settings_file import Kind, key_of, kind_of
-from raftkv_cli.config.options import (
-    AddressType,
-    ContactsType,
-    ListSetting,
-    MembersType,
-    NameType,
-    Setting,
-)
+from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType, NameType
+from raftkv_cli.config.options import ListSetting, Setting
 from raftkv_cli.config.value_types import ExplainedRange, Milliseconds, PathOrUrlType, Size, UserPath
 
 _OWNERS: Final = (NodeSettings, Limits, Tuning)

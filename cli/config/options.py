@@ -21,9 +21,6 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, Contacts, check_name, flag, initial_members, parse_cluster
-from raftkv.server.settings_file import nearest, shortened
-from raftkv.support.text.toml import dotted_members
 
 PREFIX = "RAFTKV_"
 _PROBLEMS_KEY = "raftkv.settings"
@@ -195,6 +192,8 @@ def source_name(ctx: click.Context | None, setting: click.Parameter | None) -> s
             return setting.variable
         if source is ParameterSource.DEFAULT_MAP:
             return f"{setting.key} in {found_in(ctx).file}"
+    from raftkv.server.settings import flag  # slow to import
+
     return flag(setting.name)
 
 
@@ -206,6 +205,8 @@ def rank(name: str) -> int:
 
 def warn_of_ignored(*names: str) -> None:
     """Warn of each node setting in `names` that is set, although this command's option of that name does not read it."""
+    from raftkv.server.settings import flag  # slow to import
+
     ctx = click.get_current_context()
     found = found_in(ctx)
     for name in names:
@@ -255,6 +256,8 @@ def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
     unsure = [name for name in others if not _CONTAINER_VARIABLE.fullmatch(name.removeprefix(PREFIX))]
     if not unsure:
         return []
+    from raftkv.server.settings_file import nearest  # slow to import
+
     known = set(_variables_of(ctx.find_root().command))  # imports every command
     # the shared prefix would make all names look similar
     lower = {name.removeprefix(PREFIX).lower(): name for name in known}
@@ -264,52 +267,3 @@ def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
             suggestion = nearest(name.removeprefix(PREFIX), lower)
             unknown.append((name, None if suggestion is None else lower[suggestion]))
     return unknown
-
-
-class AddressType(click.ParamType[Address]):
-    """A HOST:PORT address."""
-
-    name = "host:port"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Address:
-        return value if isinstance(value, Address) else Address.parse(str(value), what=source_name(ctx, param))
-
-
-class ContactsType(click.ParamType[Contacts]):
-    """One or more HOST:PORT addresses."""
-
-    name = "host:port,…"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Contacts:
-        return Contacts.parse(str(value), what=source_name(ctx, param))
-
-
-class NameType(click.ParamType[str]):
-    """The name of a node or a cluster."""
-
-    name = "name"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        check_name(str(value), what=source_name(ctx, param))
-        return str(value)
-
-
-class MembersType(click.ParamType[dict[str, Address]]):
-    """The initial members: NAME=HOST:PORT,… as text, or a table of ``NAME = "HOST:PORT"`` in a file."""
-
-    name = "name=host:port,…"
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> dict[str, Address]:
-        what = source_name(ctx, param)
-        if not isinstance(value, Mapping):
-            return parse_cluster(str(value), what=what)
-        addresses: dict[str, str] = {}
-        for name, address in dotted_members(value):
-            if name in addresses:
-                raise InvalidSettings(f"{what} names {shortened(name)} twice; every node has one name")
-            if not isinstance(address, str | Address):
-                raise InvalidSettings(
-                    f'{what} has no address for {shortened(name)}; write {shortened(name)} = "HOST:PORT"'
-                )
-            addresses[name] = str(address)
-        return initial_members(addresses, what=what)

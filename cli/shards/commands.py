@@ -24,7 +24,7 @@ from raftkv.kv.shards.state import ranges_of
 from raftkv.node.shards.resume import plan_resume
 from raftkv.server.settings import Address
 from raftkv.support.slots import SLOTS
-from raftkv_cli.config.options import AddressType, NameType
+from raftkv_cli.config.node_types import AddressType, NameType
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table

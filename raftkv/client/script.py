@@ -3,7 +3,6 @@
 A NOSCRIPT error from inside the script must not cause a second run. The node's own error is recognized by its text.
 """
 
-import hashlib
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -15,6 +14,8 @@ class Script:
     """A Lua script of a `Client`. Call it with ``keys`` and ``args``."""
 
     def __init__(self, execute: Callable[..., Any], source: Key) -> None:
+        import hashlib  # it loads OpenSSL, which would slow the start of every client
+
         self._execute = execute
         self.source = encode(source)
         self.sha = hashlib.sha1(self.source, usedforsecurity=False).hexdigest()

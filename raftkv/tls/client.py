@@ -1,21 +1,25 @@
-"""`ClientTls`: the TLS settings of a client, and its blocking TLS sockets.
+"""`ClientTls`: the TLS settings of a client.
 
 A client reads its files again when they have changed, so a long-running program survives a renewal or a new CA.
+Every client imports this module, so it loads `ssl` only when TLS is used.
 """
 
-import errno
+from __future__ import annotations
+
 import os
 import socket
-import ssl
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from raftkv.errors import InvalidSettings
 from raftkv.support.text.files import expand_path
 from raftkv.tls.contexts import explain, file_versions, new_context, present, trust
+
+if TYPE_CHECKING:
+    import ssl
 
 FilePath = str | os.PathLike[str]
 
@@ -75,8 +79,10 @@ class ClientTls:
             raise handshake_failure(error) from error
 
     def _load(self) -> ssl.SSLContext:
+        from raftkv.tls.sockets import TlsSocket
+
         context = new_context(server_side=False)
-        context.sslsocket_class = _Socket
+        context.sslsocket_class = TlsSocket
         if self.ca is None:
             context.load_default_certs()
         else:
@@ -104,6 +110,8 @@ class TlsConnectionError(ConnectionError):
 
 def handshake_failure(error: OSError) -> OSError:
     """Return the error to report when a client's handshake ended with `error`."""
+    import ssl
+
     if isinstance(error, ssl.SSLError):
         reason = explain(error)
         if isinstance(error, ssl.SSLCertVerificationError) and ("issuer" in reason or "signed" in reason):
@@ -113,30 +121,3 @@ def handshake_failure(error: OSError) -> OSError:
     else:
         reason = str(error) or "the other side closed the connection"
     return TlsConnectionError(f"the TLS handshake failed: {reason}")
-
-
-class _Socket(ssl.SSLSocket):
-    """A TLS socket that raises the errors of a plain one, and that another thread may shut down."""
-
-    def send(self, data: Any, flags: int = 0) -> int:
-        try:
-            return super().send(data, flags)
-        except (ssl.SSLError, ValueError) as error:
-            raise _as_socket_error(error) from error
-
-    def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
-        try:
-            return super().recv(buflen, flags)
-        except (ssl.SSLError, ValueError) as error:
-            raise _as_socket_error(error) from error
-
-    def shutdown(self, how: int) -> None:
-        socket.socket.shutdown(self, how)  # `SSLSocket` would let a concurrent `send` continue without encryption
-
-
-def _as_socket_error(error: ssl.SSLError | ValueError) -> OSError:
-    if isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
-        return BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
-    if isinstance(error, ssl.SSLError):
-        return TlsConnectionError(f"TLS: {explain(error)}")
-    return ConnectionError("the socket is closed")

@@ -2,14 +2,19 @@
 
 A context always verifies the certificate and the host name of a server, and accepts nothing older than TLS 1.2.
 Every certificate that it is told to trust ends a chain, so an intermediate CA can be trusted without its root.
+Every client imports this module, so only its functions import `ssl`, which is slow to load.
 """
 
-import ssl
+from __future__ import annotations
+
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from raftkv.errors import InvalidSettings
 from raftkv.support.text.files import read_bytes, read_text
+
+if TYPE_CHECKING:
+    import ssl
 
 RENEWAL_ADVICE: Final = (
     "renew the certificates with `raftkv tls renew DIR`, where DIR holds ca.key, or at your own CA, and copy them to "
@@ -32,6 +37,8 @@ _EXPLANATIONS: Final = {
 
 def explain(error: ssl.SSLError) -> str:
     """Describe `error` without OpenSSL's codes."""
+    import ssl
+
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate verify failed: {error.verify_message.rstrip('.')}"
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError):
@@ -47,6 +54,8 @@ def reports_expiry(message: str) -> bool:
 
 def new_context(*, server_side: bool) -> ssl.SSLContext:
     """Return a context that has no certificate and trusts no CA yet."""
+    import ssl
+
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server_side else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION
@@ -60,6 +69,8 @@ def trust(contexts: list[ssl.SSLContext], ca: Path, *, what: str) -> None:
     Raises:
         InvalidSettings: the file is unreadable or holds no certificate.
     """
+    import ssl
+
     bundle = read_text(ca, what=what).encode("ascii", "replace").decode()  # comments in a bundle may be in any language
     try:
         for context in contexts:
@@ -87,6 +98,8 @@ def present(contexts: list[ssl.SSLContext], cert: Path, key: Path, *, what: tupl
     Raises:
         InvalidSettings: a file is unreadable or malformed, the key is encrypted, or it belongs to another certificate.
     """
+    import ssl
+
     cert_name, key_name = f"{what[0]} {cert}", f"{what[1]} {key}"
     cert_text, key_text = read_text(cert, what=what[0]), read_text(key, what=what[1])
     if "CERTIFICATE-----" not in cert_text:

@@ -36,15 +36,14 @@ def test_the_module_is_the_command(module: str) -> None:
 
 
 @pytest.mark.long
-def test_asking_for_a_key_loads_no_server_and_no_simulator() -> None:
-    """What `raftkv get` loads is the client: a script that asks for a key does not wait for the rest."""
-    light = ("versions", "size_limits", "replies")  # the settings need these constants and types
-    machine = [
-        f"raftkv.kv.{path.stem}" for path in Path(raftkv.__file__).parent.glob("kv/*.py") if path.stem not in light
-    ]
-    heavy = (*machine, "raftkv.server.server", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop")
+@pytest.mark.parametrize("command", ["get", "status"])
+def test_a_short_command_loads_only_the_client(command: str) -> None:
+    """Imports take nearly all of its time."""
+    heavy = ["raftkv.kv", "raftkv.server.settings", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop"]
+    heavy += ["asyncio", "hashlib", "json", "logging", "shutil", "ssl", "tomllib"]
     code = (
-        f"import sys, raftkv_cli.main as m; m.main.commands['get']; print(*(n for n in {heavy!r} if n in sys.modules))"
+        f"import sys, raftkv_cli.main as m; m.main.commands[{command!r}]\n"
+        f"print(*(n for n in {heavy!r} if n in sys.modules))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.strip() == ""

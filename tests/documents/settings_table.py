@@ -4,7 +4,8 @@ from fnmatch import fnmatchcase
 
 import click
 
-from raftkv_cli.config.options import AddressType, MembersType, NameType, Setting, as_text, settings_of
+from raftkv_cli.config.node_types import AddressType, MembersType, NameType
+from raftkv_cli.config.options import Setting, as_text, settings_of
 from raftkv_cli.config.value_types import Milliseconds, Size
 from raftkv_cli.main import main
 from tests.documents.markdown import table

@@ -8,8 +8,9 @@ import click
 from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address
 from raftkv.support.text.toml import parse_toml
-from raftkv_cli.config.file import checked
-from raftkv_cli.config.options import AddressType, ContactsType, MembersType, Setting, as_text, found_in, settings_of
+from raftkv_cli.config.file_check import checked
+from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType
+from raftkv_cli.config.options import Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main
 from tests.cli.config.settings import WHOLE, Value, toml
 from tests.fuzz.checks import bounded, expect

@@ -1,7 +1,6 @@
 """Finds the groups of a sharded cluster. Each group is asked about itself, because a node's map may be stale."""
 
 from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
@@ -71,6 +70,8 @@ def find_groups(
     first = _map_at(admin) if status is None else status.shards
     if first is None:
         return []
+    from concurrent.futures import ThreadPoolExecutor  # slow to import, and only a sharded cluster needs it
+
     maps, waiting = [first], admin.addresses
     answers: dict[str, ClusterStatus | str] = {}
     with ThreadPoolExecutor(_THREADS) as pool:

@@ -5,7 +5,6 @@ Notepad adds a byte order mark (BOM), Windows PowerShell redirects to UTF-16, an
 """
 
 import codecs
-import json
 import os
 from pathlib import Path
 from typing import Final
@@ -26,11 +25,18 @@ def decode_text(data: bytes, *, what: str) -> str:
         InvalidSettings: `data` is in another encoding.
     """
     try:
-        return _normalized(data.decode(json.detect_encoding(data)))
+        return _normalized(data.decode(detect_encoding(data)))
     except UnicodeDecodeError as error:
         line = error.object[: error.start].decode(error.encoding, "replace").count("\n") + 1
         name = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
         raise InvalidSettings(f"{what}, line {line}, is not {name}; save the file as UTF-8") from error
+
+
+def detect_encoding(data: bytes) -> str:
+    """Return the Unicode encoding of a text that begins with `data`."""
+    import json  # it would slow the start of every client
+
+    return json.detect_encoding(data)
 
 
 def _normalized(text: str) -> str:
@@ -46,7 +52,7 @@ def plain_secret(secret: bytes) -> bytes:
     Args:
         secret: a file's bytes without surrounding whitespace, whose removal may have split a UTF-16 character.
     """
-    encoding, zeros = json.detect_encoding(secret), [byte == 0 for byte in secret[:4]]
+    encoding, zeros = detect_encoding(secret), [byte == 0 for byte in secret[:4]]
     if encoding.endswith(("-le", "-be")) and zeros not in ([False, True] * 2, [True, False] * 2):
         encoding = "utf-8"  # without a BOM, only two ASCII characters distinguish UTF-16 from random bytes
     is_big_endian = encoding == "utf-16-be" or secret.startswith(codecs.BOM_UTF16_BE)

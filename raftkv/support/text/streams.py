@@ -6,12 +6,12 @@ Nothing is read beyond the line that the caller asks for, so a program can write
 
 import codecs
 import io
-import json
 from collections.abc import Iterator
 from itertools import chain
 from typing import IO, Any
 
 from raftkv.errors import InvalidRequest
+from raftkv.support.text.files import detect_encoding
 
 
 class _Chunks(io.RawIOBase):
@@ -38,7 +38,7 @@ def as_utf8(stream: IO[bytes]) -> IO[bytes]:
 
 def _converted(stream: IO[bytes]) -> Iterator[bytes]:
     first = stream.readline()
-    encoding = json.detect_encoding(first)
+    encoding = detect_encoding(first)
     try:
         if not encoding.startswith("utf-8"):
             yield from (text.encode() for text in codecs.iterdecode(chain([first], stream), encoding))

@@ -4,10 +4,14 @@ Size units mean what they mean in redis.conf: ``KB``, ``MB``, ``GB`` and ``TB`` 
 ``Ki``, while ``K``, ``M``, ``G`` and ``T`` are powers of 1,000. Letter case does not matter.
 """
 
+from __future__ import annotations
+
 import re
 from collections.abc import Mapping
-from fractions import Fraction
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from fractions import Fraction
 
 _MAX_LETTERS: Final = 64
 _NUMBER: Final = r"(?:[0-9]+(?:_[0-9]{3})*(?:\.[0-9]*)?|\.[0-9]+)"
@@ -65,6 +69,8 @@ def parse_size_bytes(text: str) -> int:
 
 def _total(text: str, units: Mapping[str, int]) -> Fraction | None:
     """Return the sum of the terms in `text`, or None unless it consists of numbers that each have one of `units`."""
+    from fractions import Fraction  # it would slow the start of every client
+
     text = text.strip().lower()
     if not 0 < len(text) <= _MAX_LETTERS:
         return None

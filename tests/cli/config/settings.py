@@ -9,7 +9,8 @@ from unittest import mock
 import click
 from click.core import ParameterSource
 
-from raftkv_cli.config.options import PREFIX, AddressType, ContactsType, MembersType, NameType, Setting, as_text
+from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType, NameType
+from raftkv_cli.config.options import PREFIX, Setting, as_text
 from raftkv_cli.config.server_option import ServersType
 from raftkv_cli.main import main
 

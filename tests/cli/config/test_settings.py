@@ -15,16 +15,8 @@ from raftkv.errors import InvalidSettings
 from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, user_fields
 from raftkv.support.text.toml import MAX_FILE_BYTES
 from raftkv_cli.commands import cluster
-from raftkv_cli.config.options import (
-    AddressType,
-    ContactsType,
-    MembersType,
-    NameType,
-    Setting,
-    as_text,
-    found_in,
-    settings_of,
-)
+from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType, NameType
+from raftkv_cli.config.options import Setting, as_text, found_in, settings_of
 from raftkv_cli.main import main
 from tests.cli.config.settings import EVERY, NAMES, WHOLE, Value, commands, parsed, some_values, told, toml
 from tests.scale import scaled
