@@ -86,7 +86,7 @@ def _report(seen: ClusterStatus, admin: Admin) -> Report:
     """Build the report from `seen`, the leader's status, and from the last actions of all reachable nodes."""
     if seen.autopilot is None or seen.leader is None:
         raise Unavailable("the cluster has no leader")
-    done = []
+    done = [] if (own := seen.autopilot.last) is None else [(own.wall_ms, seen.leader, own)]
     for name, address in [(node.name, node.client) for node in seen.nodes if node.client is not None]:
         try:
             status_of_node = admin.at(address).status(timeout_s=2.0)

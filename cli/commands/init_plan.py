@@ -96,7 +96,7 @@ def read_written(directory: Path) -> Written:
             written.nodes.append(PlannedNode("", Address.parse(address, what="server")))
     if len({str(document["cluster_name"]) for document in documents}) > 1:
         raise InvalidSettings(f"the nodes in {directory} have different values of cluster_name; correct them first")
-    local = {one.name for one in user_fields(NodeSettings) if one.about.per_node} | {"leader_priority"}
+    local = {one.name for one in user_fields(NodeSettings) if one.about.per_node} - {"voters"} | {"leader_priority"}
     first, *others = documents or [{key: client[key] for key in client.keys() & {"cluster_name"}}]
     for key, value in first.items():
         is_portable = key not in local and isinstance(value, str | int)

@@ -11,6 +11,7 @@ from msgspec.structs import astuple
 from raftkv.admin.cluster import Admin
 from raftkv.admin.completion import Steps, await_replacement
 from raftkv.admin.member_plan import Plan, make_plan
+from raftkv.admin.servers import is_client_port
 from raftkv.admin.shards.choice import group_leader_status, group_status
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import InvalidSettings, Uncertain
@@ -60,7 +61,8 @@ def list_members(admin: Admin, group: str | None, as_json: bool) -> None:
 
 def _row(node: NodeStatus) -> MemberRow:
     lag = None if node.role == "not_admitted" else node.lag  # that is the lag of a node which only has the same name
-    return MemberRow(node.name, node.membership, node.client, node.peer, lag, node.role, node.counts)
+    client = node.client if is_client_port(node.client) else None
+    return MemberRow(node.name, node.membership, client, node.peer, lag, node.role, node.counts)
 
 
 yes_option = click.option("--yes", is_flag=True, help="Apply the change without asking for confirmation.")

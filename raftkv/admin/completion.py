@@ -61,7 +61,7 @@ def _own_commit_index(status: ClusterStatus) -> int:
 def await_votes(
     leader_status: ReadStatus, status: ClusterStatus, names: list[str], reporter: Reporter
 ) -> ClusterStatus:
-    """Wait until the leader has promoted the learners `names`, and return the resulting status.
+    """Wait until the leader has promoted the learners `names`, or others in their place, and return the resulting status.
 
     Catching up takes time in proportion to the data, so the timeout runs only while they cannot do so.
 
@@ -70,7 +70,8 @@ def await_votes(
     """
     who = ", ".join(names)
     deadline = notice = time.monotonic() + CHANGE_TIMEOUT_S
-    while status.changing or not {*names} <= {*status.counting_voters}:
+    kept = math.inf if status.report is None else status.report.settings.get("voters", math.inf)
+    while status.changing or not ({*names} <= {*status.counting_voters} or len(status.counting_voters) >= kept):
         if time.monotonic() > deadline:
             raise Uncertain(
                 f"{who} was admitted, but does not vote and has not been catching up for {CHANGE_TIMEOUT_S:g} s; see "

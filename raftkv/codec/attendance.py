@@ -20,9 +20,9 @@ class MemberKind(enum.IntEnum):
     UNKNOWN = 0
     """It has not reported."""
     JOINED = 1
-    """It has a data directory, and the setting `join`."""
+    """It has a data directory, and the setting `join` or `voters`."""
     EPHEMERAL = 2
-    """It has no data directory, and the setting `join`."""
+    """It has no data directory, and the setting `join` or `voters`."""
     READER = 3
     """It is a read-only `SyncObj`."""
     INITIAL = 4

@@ -52,7 +52,7 @@ class Description(Reply, frozen=True, tag=33):
         flaw: why its data cannot begin an epoch.
         groups: what it knows of the other groups of a sharded cluster.
         leader: the leader that it knows.
-        is_member: a committed configuration lists it as a voter or standby.
+        is_member: a committed configuration lists it as a voter, a standby or a learner that waits for a vote.
         status: what its /readyz says.
         is_server: it can be held. Otherwise a program owns it, or it restores backups by itself.
         recovery: the last one in which it has taken part. It `is_held` for that, or that may be `is_finished`,
@@ -206,9 +206,22 @@ class Unmarked(Reply, frozen=True, tag=69):
     has_ended: bool = False
 
 
+class AskLeader(Request, frozen=True, tag=96):
+    """A node relays a client's RAFTKV.CHANGE, or without `steps`, RAFTKV.STATUS LEADER."""
+
+    at: int = 0
+    steps: tuple[tuple[str, str], ...] = ()
+
+
+class LeaderAnswer(Reply, frozen=True, tag=97):
+    """The reply for that client."""
+
+    value: int | bytes
+
+
 _Settings = ReadSettings | SettingsReport | CheckSettings | StoreSettings | MarkMoved | Unmarked
 _Recoveries = Describe | Description | ReadBackup | BackupEnd | Hold | Release | Finish | Recover | DeclareLost
-_Message = Done | Failed | _Recoveries | _Settings
+_Message = Done | Failed | _Recoveries | _Settings | AskLeader | LeaderAnswer
 _decoder: msgspec.msgpack.Decoder[_Message] = msgspec.msgpack.Decoder(_Message)
 
 

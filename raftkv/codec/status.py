@@ -198,12 +198,14 @@ class Step(Struct, frozen=True):
     Attributes:
         action: "remove" to remove `node`, "demote" to make it a learner, or "lead" to transfer leadership to it.
         in_ms: The time until the action if nothing changes. None while it is blocked, and `reason` then says why.
+        successor: The learner that gets the vote of a demoted node, if any.
     """
 
     action: str
     node: str
     reason: str
     in_ms: int | None
+    successor: str = ""
 
 
 class Done(Struct, frozen=True):

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from raftkv.codec.peer_messages import BackupSetup, Health
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.kv.cluster_settings import ClusterSettings
-from raftkv.node.membership.autopilot import MAX_LAG
+from raftkv.node.membership.votes import MAX_LAG
 from raftkv.node.replica.replica import Replica
 from raftkv.raft import Role
 from raftkv.raft.types import NodeId

@@ -1,6 +1,6 @@
 """Graceful shutdown: turn new requests away, answer those in flight, and transfer leadership.
 
-An ephemeral node that joined also gives up its place (`membership.leaving`). The node keeps running meanwhile. The
+It may also give up its vote or its place (`membership.leaving`). The node keeps running meanwhile. The
 runtime closes the sockets and the storage afterwards.
 """
 

@@ -54,6 +54,7 @@ Operations and embedding:
 - `waiting`: explains what a node without a leader is waiting for.
 - `readiness`: the check behind /readyz.
 - `admin_commands`: leadership transfer and membership changes.
+- `leader_relay`: passes such commands to a leader without a client port.
 - `split_commands`: measures and moves a node before a split.
 - `recovery/`: a node's part in `raftkv recover` and `raftkv backup restore`.
 - `operator_requests`: dispatches an operator's requests on the peer port. `operator_client` sends them.

@@ -26,7 +26,7 @@ def node_report(
     if settings.data_dir is not None and not node.replica.raft.disk_hangs:
         with contextlib.suppress(OSError):
             total_bytes, _, free_bytes = shutil.disk_usage(settings.data_dir)
-    numbers = vars(settings.limits) | vars(settings.tuning)
+    numbers = vars(settings.limits) | vars(settings.tuning) | {"voters": settings.voters}
     secrets = [settings.secret or b"", *settings.other_secrets()]
     return NodeReport(
         name=settings.name,

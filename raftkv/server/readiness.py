@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.codec.peer_messages import Health
+from raftkv.node.membership.join import has_place
 from raftkv.node.replica.replica import Replica
-from raftkv.raft.node import Raft
 from raftkv.raft.types import Index, NodeId
 from raftkv.server.http import Check
 
@@ -56,7 +56,7 @@ class Readiness:
             problem = self._unless_full("the state is being replaced")
         elif not raft.view.knows(raft.node, raft.incarnation):
             problem = f"the node has lost its data and does not count: run `raftkv member replace {raft.node}`"
-        elif not _is_member(raft):
+        elif not has_place(raft, self._replica.waits_for_vote):
             problem = "the node is not a voter or standby yet: `raftkv status` shows its role"
         elif raft.disk_hangs:
             problem = self._unless_full("the disk hangs")
@@ -92,16 +92,3 @@ class Readiness:
         if self._goal is None or applied >= self._goal[0]:
             self._goal = committed, now_ms
         return committed - applied <= MAX_LAG and now_ms - self._goal[1] <= self._max_apply_delay_ms
-
-
-def _is_member(raft: Raft) -> bool:
-    """Return whether the log lists this incarnation of the node as a voter or standby.
-
-    A joining node does not know the commit index yet. A node that returned without its data does not replace the lost
-    one.
-    """
-    configuration = raft.configuration
-    return raft.view.knows(raft.node, raft.incarnation) and raft.node in (
-        *configuration.voters,
-        *configuration.standbys,
-    )

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from raftkv.raft.types import Configuration, Member
 from raftkv.sim.checkers.invariants import ClusterChecker
+from raftkv.sim.checkers.votes import check_votes
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.network import SimNetwork
 from raftkv.sim.env.rng import FastRandom
@@ -159,6 +160,7 @@ class Cluster:
         self.faults = FaultScheduler(seed, self.swarm, self.schedule, self.network, self.machines, self.trace, probes)
         self.workload.nodes = self
         self.recovery_ms = 0
+        self._configuration: Configuration | None = None
         by_name = {node.name: node for node in self.machines}
         probes.is_alive = lambda name: by_name[name].alive
         probes.is_sending = lambda name: by_name[name].replica._sender.floor is not None
@@ -174,6 +176,9 @@ class Cluster:
 
     def _configuration_committed(self, configuration: Configuration) -> None:
         """Stop treating a wiped node as impaired once a committed configuration names its new incarnation."""
+        before, self._configuration = self._configuration, configuration
+        if before is not None and (kept := self.swarm.tuning.autopilot.voters):
+            check_votes(before, configuration, kept, self.trace)
         for machine in self.machines:
             known = {member.incarnation for member in configuration.members if member.id == machine.name}
             if machine.incarnation and machine.incarnation in known:
@@ -240,7 +245,8 @@ class Cluster:
             liveness.recover(self.nodes)
             self.coordination.check(self.nodes)
         end_us = self.schedule.now_us + RECOVERY_TIMEOUT_MS * 1_000
-        while self.swarm.tuning.temporary_members and self._stopped_members() and self.schedule.now_us < end_us:
+        members_retire = self.swarm.tuning.temporary_members or self.swarm.tuning.autopilot.voters
+        while members_retire and self._stopped_members() and self.schedule.now_us < end_us:
             self.schedule.run_until(self.schedule.now_us + 1_000_000)  # the autopilot removes those that closed
             liveness.recover(self.nodes)
         if gone := self._stopped_members():

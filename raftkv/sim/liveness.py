@@ -116,10 +116,12 @@ def _unfinished_changes(nodes: Sequence[SimNode]) -> list[str]:
     if raft.leader not in configuration.voters:
         problems.append(f"{raft.leader} leads, and {configuration.voters} vote")
     joining = set(configuration.learners).difference(configuration.standbys)
+    kept = nodes[0].world.tuning.autopilot.voters
     problems += [
         f"{node.name} does not vote yet"
         for node in nodes
         if node.name in joining and known[node.name] in (0, node.incarnation)
+        if not (node.replica.waits_for_vote and sum(one.name in configuration.voters for one in nodes) >= kept)
     ]
     return problems
 

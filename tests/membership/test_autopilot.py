@@ -20,6 +20,7 @@ from raftkv.node.membership.autopilot import (
     MemberState,
     Step,
 )
+from raftkv.node.membership.votes import Votes
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.config import Config
@@ -230,7 +231,8 @@ class Leading:
             self.told.__contains__,
             self.told.get,
         )
-        self.autopilot = Autopilot(self.single.replica, settings, self.told.get, lambda: 7, attendance)
+        votes = Votes(self.single.replica, 0, self.told.get, attendance)
+        self.autopilot = Autopilot(self.single.replica, settings, self.told.get, lambda: 7, attendance, votes)
         self.now_ms = 0
         for node in ("n1", "n2", "n3"):
             self.told[node] = Health((), 0, 4, None, "", leader_priority=10)

@@ -19,7 +19,7 @@ class MemberInfo:
             quarantined=None, leader="n1", disk_hangs=False, committed=0, node="n2", incarnation=2
         )
         self.is_member(Configuration((Member("n1", 1), Member("n2", 2)), ("n1", "n2")))
-        self.replica = SimpleNamespace(raft=self.raft, ready_to_serve=True, applied_index=100)
+        self.replica = SimpleNamespace(raft=self.raft, ready_to_serve=True, applied_index=100, waits_for_vote=False)
         replica: Any = self.replica
         self.readiness = Readiness(replica, self.health_of, lambda: self.now_ms, PATIENCE_MS)
 

@@ -12,6 +12,7 @@ The steps cover:
 
 - members: one to three founders; `raftkv bootstrap` run again; voters and standbys; the membership commands; members that
   stay down for long or never return; many dead standbys; a return to an earlier name.
+- `voters`, in every fourth even seed: the same moves, and deployments that replace each node by one with a new name.
 - processes: stops and kills, also during a start; a supervisor that restarts whatever exits.
 - data: wiped directories and unmounted volumes; copies and snapshots that are put back; `raftkv recover`; a restore of the
   whole cluster.
@@ -33,7 +34,7 @@ KINDS_PER_SEED = (2, 2, 3, 3, 4)
 
 
 def draw_script(seed):
-    return (_Reckless if seed % 2 else _Recommended)(Random(seed)).draw()
+    return (_Reckless if seed % 2 else _Recommended if seed % 8 else _KeptVoters)(Random(seed)).draw()
 
 
 def _spared_and_stopped(hosts, steps):
@@ -262,6 +263,32 @@ class _Recommended(_Simulated):
         is_cut_off = self._network != "loopback" and self._rng.random() < 0.7
         yield from ["repair", *([f"partition {holder} {' '.join(HOSTS)}"] if is_cut_off else self._stop([holder]))]
         yield from [f"unmount {' '.join(others)}", *self._starts(others), "pause 3", "bootstrap"]
+
+
+class _KeptVoters(_Recommended):
+    """The nodes have the setting `voters`, from their first start or from a later one."""
+
+    def _setup(self):
+        return [*super()._setup(), *self._maybe(0.5, "keep 3")]
+
+    def _opening(self):
+        return ["keep 3"]
+
+    def _choose_moves(self):
+        return [*super()._choose_moves(), self._deploy, self._deploy]
+
+    def _deploy(self):
+        """A platform starts a node under a new name, and stops an old one. It does not always wait between the two."""
+        rng = self._rng
+        while len(self._used) < 4:
+            yield from self._grow("join")
+        new, *olds = rng.sample(self._used, len(self._used))
+        yield "repair"
+        for old in olds:
+            yield from [f"rename {new}", f"start {new}", *self._maybe(0.8, "settle"), "write", *self._stop([old])]
+            yield from self._maybe(0.2 * (self._network != "loopback"), *self._partition(), *self._pause(), "heal")
+            yield from ["settle", "refill", *self._maybe(0.3, f"start {old}", "settle")]
+            new = old
 
 
 class _Reckless(_Simulated):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftkv.node.membership.autopilot import AutopilotSettings
 from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import stream
-from raftkv.sim.swarm import Rates, draw_swarm
+from raftkv.sim.swarm import Rates, draw_swarm, with_kept_voters
 from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import SWARM, TUNING, swarm_with
 
@@ -43,6 +43,7 @@ VISITORS = replace(
     tuning=replace(AUTO_REMOVAL.tuning, temporary_members=True),
     fault_phase_ms=3_000,
 )
+KEPT_VOTERS = with_kept_voters(replace(AUTO_REMOVAL, nodes=3, spares=3, fault_phase_ms=5_000), 3)
 
 
 @pytest.mark.long
@@ -70,6 +71,11 @@ def test_ephemeral_nodes_leave_and_the_cluster_survives() -> None:
     assert any(run_seed(seed, Run(swarm=VISITORS)).counts.get("leave_confirmed") for seed in range(1, 9))
 
 
+@pytest.mark.long
+def test_votes_move_to_waiting_nodes_and_the_cluster_survives() -> None:
+    assert any(run_seed(seed, Run(swarm=KEPT_VOTERS)).counts.get("vote_moved") for seed in range(1, 9))
+
+
 def test_some_seeds_draw_each_feature() -> None:
     """Ordinary seeds include shutdowns, preferred leaders and automatic removal, and most leave each one out."""
     swarms = [draw_swarm(seed, stream(seed, "swarm")) for seed in range(100)]
@@ -77,3 +83,4 @@ def test_some_seeds_draw_each_feature() -> None:
     assert 0 < sum(bool(swarm.tuning.preferred_leaders) for swarm in swarms) < 50
     assert 0 < sum(swarm.auto_removal for swarm in swarms) < 50
     assert 0 < sum(swarm.tuning.temporary_members for swarm in swarms) < 50
+    assert 0 < sum(swarm.tuning.autopilot.voters > 0 for swarm in swarms) < 50

@@ -265,7 +265,7 @@ SPECS: Final = (
     ),
     node_spec(
         "raftkv.status",
-        1,
+        -1,
         "Describe the cluster as this node sees it, in JSON",
         "loading stale",
         "server",

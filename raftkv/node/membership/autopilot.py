@@ -7,9 +7,8 @@
   it for long enough to have asked the others. A removal never takes the number of voters below the minimum. Nor does it
   reduce the number of live voters that may fail, because a smaller set has no larger majority.
 - A reader's grace period is short, because it joins again if it was only cut off.
-- A missing ephemeral voter that joined becomes a learner, and is promoted again if it returns. It may only be cut off,
-  and hold a copy that is needed later. So it keeps its vote unless the minimum of voters run with disks, or another such
-  node waits for a vote. That one is not promoted first, so dead ones cannot pile up.
+- A missing voter becomes a learner by the rule in `votes`. Without the setting `voters` it may only be cut off, and hold
+  a copy that is needed later. So it keeps its vote unless a learner waits, or the minimum of voters run with disks.
 - Leadership moves only to a voter that has been healthy for `move_after_ms`: it responds, has a state and nearly the
   whole log, accepts writes, and has no slow disk. It moves if that voter has a higher priority, or if the leader's disk
   has been much slower than the fastest one for the same time. The threshold for a successor is stricter than the one
@@ -21,7 +20,8 @@ A full or hung disk and a lost state are handled elsewhere, without delay: see `
 `raftkv.raft.leader`. This module is pure.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import zip_longest
 from typing import Final
 
 from msgspec import Struct
@@ -32,6 +32,7 @@ from raftkv.codec.peer_messages import Health
 from raftkv.codec.status import Done, Step
 from raftkv.errors import InvalidRequest, Refused
 from raftkv.node.membership.attendance import MISSING_MS, Attendance
+from raftkv.node.membership.votes import MAX_LAG, Votes, reassign
 from raftkv.node.replica.replica import Replica
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
@@ -48,12 +49,10 @@ SLOW_LEADER_FACTOR: Final = 4
 """A leader's disk is too slow if it takes this many times as long as the fastest one."""
 SLOW_SUCCESSOR_FACTOR: Final = 2
 """A successor's disk must take less than this many times as long as the fastest one."""
-MAX_LAG: Final = 1_000
-"""A node that lags by at most this many entries counts as caught up, since its report is up to a heartbeat old."""
 EVALUATE_MS: Final = 500
 """Interval between evaluations while all connected members respond. The conditions of interest last for seconds."""
 RETRY_MS: Final = 5_000
-"""The minimum time between two steps, except after one for a temporary member."""
+"""The minimum time between two steps, except around a demotion, and after one for a temporary member."""
 TRANSFER_HISTORY_MS: Final = 3_600_000
 
 
@@ -62,12 +61,14 @@ class AutopilotSettings(Struct, frozen=True, kw_only=True):
 
     Args:
         remove_after_ms: how long a member must be silent before it is removed.
-        min_voters: no voter is removed if there are this many or fewer.
+        voters: the node's setting of that name, or 0.
+        min_voters: without `voters`, no voter is removed if there are this many or fewer.
         move_after_ms: how long a reason to transfer leadership must persist, and the minimum length of a leadership.
         remove_reader_after_ms: like `remove_after_ms`, for a reader.
     """
 
     remove_after_ms: int = 86_400_000
+    voters: int = 0
     min_voters: int = 3
     move_after_ms: int = 30_000
     remove_reader_after_ms: int = 20_000
@@ -90,7 +91,6 @@ class MemberState(Struct, frozen=True):
         may_lead: it would not transfer the leadership away again.
         silent_ms: for how long no node has heard it. None leaves only this leader's own count.
         kind: how it was started.
-        awaits_vote: it is a learner that has caught up.
         has_disk: it is connected, and reports a data directory.
     """
 
@@ -101,7 +101,6 @@ class MemberState(Struct, frozen=True):
     priority: int = 0
     silent_ms: int | None = None
     kind: MemberKind = MemberKind.UNKNOWN
-    awaits_vote: bool = False
     has_disk: bool = False
     may_lead: bool = True
 
@@ -123,13 +122,21 @@ class AutopilotPolicy:
         """Since when this node's disk has been too slow; None if it is not."""
         self._moves_ms: list[int] = []
 
-    def plan(self, now_ms: int, term: Term, members: Mapping[NodeId, MemberState]) -> list[Step]:
+    def plan(
+        self,
+        now_ms: int,
+        term: Term,
+        members: Mapping[NodeId, MemberState],
+        kept: int = 0,
+        waiting: Sequence[NodeId] = (),
+    ) -> list[Step]:
         """Record an observation, and return the steps that will be due if nothing changes, most important first.
 
         Args:
             now_ms: monotonic time.
             term: the term in which this node leads.
             members: all members, including this node.
+            kept, waiting: see `Votes`.
         """
         if term != self._term:
             self._term, self._since_ms, self._slow_ms = term, now_ms, None
@@ -155,33 +162,33 @@ class AutopilotPolicy:
             self._slow_ms = None
         elif self._slow_ms is None:
             self._slow_ms = now_ms
-        return [*self._removals(now_ms, members), *self._moves(now_ms, members)]
+        return [*self._removals(now_ms, members, kept, waiting), *self._moves(now_ms, members)]
 
     def moved(self, now_ms: int) -> None:
         """Record an attempted transfer. If this node keeps or regains leadership, it waits longer before the next."""
         self._since_ms = now_ms
         self._moves_ms.append(now_ms)
 
-    def _removals(self, now_ms: int, members: Mapping[NodeId, MemberState]) -> Iterator[Step]:
-        """Yield a removal or demotion for each missing member, the longest silent first."""
-        voters = sum(state.votes for state in members.values())
-        waiting = any(state.awaits_vote and state.kind.is_temporary for state in members.values())
-        settings = self.settings
-        lasting = sum(
-            state.fit and state.has_disk and now_ms - self._heard_ms[node] < MISSING_MS
-            for node, state in members.items()
-        )
-        may_demote = (voters if waiting else lasting) >= settings.min_voters
-        for node, heard_ms in sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0])):
-            state, missed_ms = members[node], now_ms - heard_ms
-            if missed_ms < MISSING_MS:
-                continue
+    def _removals(
+        self, now_ms: int, members: Mapping[NodeId, MemberState], kept: int, waiting: Sequence[NodeId]
+    ) -> Iterator[Step]:
+        """Yield a demotion or else a removal for each missing member, the longest silent first."""
+        settings, voters = self.settings, sum(state.votes for state in members.values())
+        wanted = kept or settings.min_voters
+        heard = sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0]))
+        missing = {node: now_ms - heard_ms for node, heard_ms in heard if now_ms - heard_ms >= MISSING_MS}
+        lasting = sum(state.fit and state.has_disk and node not in missing for node, state in members.items())
+        vacant = [node for node in missing if members[node].votes and (kept or members[node].kind.is_temporary)]
+        demoted, promoted = reassign(voters, wanted, vacant if kept or waiting or lasting >= wanted else (), waiting)
+        for node, successor in zip_longest(demoted, promoted[: len(demoted)], fillvalue=""):
+            reason = f"it has not answered for {missing.pop(node) // 1000} s"
+            yield Step(DEMOTE, node, f"{reason}, and {successor} waits" if successor else reason, 0, successor)
+        for node, missed_ms in missing.items():
+            state = members[node]
             silent_ms = missed_ms if state.silent_ms is None else state.silent_ms
             reason = f"it has been silent for {silent_ms // 1000} s"
-            if state.votes and state.kind.is_temporary and may_demote:
-                yield Step(DEMOTE, node, f"it is ephemeral, and has not answered for {missed_ms // 1000} s", 0)
-            elif state.votes and voters <= settings.min_voters:
-                yield Step(REMOVE, node, f"{reason}, but at least {settings.min_voters} voters must remain", None)
+            if state.votes and voters <= wanted:
+                yield Step(REMOVE, node, f"{reason}, but at least {wanted} voters must remain", None)
             else:
                 grace_ms = settings.remove_after_ms
                 if state.kind is MemberKind.READER:
@@ -221,6 +228,7 @@ class Autopilot:
         health: returns the current health report of any member, or None if there is none.
         wall_ms: the wall clock, used only to report when a step was taken.
         attendance: counts the members' silence.
+        votes: knows how many voters are wanted, and who waits.
     """
 
     def __init__(
@@ -230,14 +238,16 @@ class Autopilot:
         health: Callable[[NodeId], Health | None],
         wall_ms: Callable[[], int],
         attendance: Attendance,
+        votes: Votes,
     ) -> None:
+        self._votes = votes
         self._attendance = attendance
         self._replica = replica
         self._policy = AutopilotPolicy(replica.node, settings)
         self._health = health
         self._wall_ms = wall_ms
         self._evaluate_at_ms = 0
-        self._next_step_ms = 0
+        self._next_step_ms = self._next_demotion_ms = 0
         self._events = event_logger().bind(node=replica.node)
         self.steps: list[Step] = []
         """The planned steps; empty unless this node leads."""
@@ -264,28 +274,22 @@ class Autopilot:
             # Otherwise evaluate again at the next tick. The core clears its activity flags at each quorum check, which
             # could fall just before every evaluation.
             self._evaluate_at_ms = now_ms + EVALUATE_MS
-        self.steps = self._policy.plan(now_ms, raft.term, members)
+        self.steps = self._policy.plan(now_ms, raft.term, members, self._votes.kept(), self._votes.waiting(now_ms))
         settled = not raft.configuration.outgoing and raft.membership.index <= raft.committed
-        if raft.configuration.autopilot_paused or not settled or now_ms < self._next_step_ms:
+        if raft.configuration.autopilot_paused or not settled:
             return
-        due = next((step for step in self.steps if step.in_ms == 0), None)
-        if due is not None:
-            self._next_step_ms = now_ms + RETRY_MS
-            self.execute(due, now_ms)
+        for step in self.steps:
+            if step.in_ms == 0 and now_ms >= (self._next_demotion_ms if step.action == DEMOTE else self._next_step_ms):
+                self.execute(step, now_ms)
+                return
 
-    def delays_promotion(self, node: NodeId, now_ms: int) -> bool:
-        """Return whether the learner `node` must wait until a missing voter has been demoted, or has returned."""
-        attendance, configuration = self._attendance, self._replica.raft.configuration
-        if configuration.autopilot_paused or len(configuration.voters) < self._policy.settings.min_voters:
-            return False
-        return attendance.kind(node).is_temporary and any(
-            attendance.kind(voter).is_temporary and not attendance.is_present(voter, now_ms)
-            for voter in configuration.voters
-        )
+    def may_promote(self, node: NodeId, now_ms: int) -> bool:
+        """See `Votes.may_promote`."""
+        return self._votes.may_promote(node, self._policy.settings.min_voters, now_ms)
 
     def _members(self) -> dict[NodeId, MemberState]:
         raft = self._replica.raft
-        progress, voters, standbys = raft.progress(), raft.configuration.voters, raft.configuration.standbys
+        progress, voters = raft.progress(), raft.configuration.voters
         members = {}
         for node in raft.view.nodes:
             peer, health, kind = progress.get(node), self._health(node), self._attendance.kind(node)
@@ -304,7 +308,6 @@ class Autopilot:
                 health.fsync_us,
                 health.leader_priority,
                 kind=kind,
-                awaits_vote=counts and not (node in voters or node in standbys or health.stopping),
                 has_disk=health.kind is not MemberKind.UNKNOWN and not health.ephemeral,
                 may_lead=node not in voters or self.may_lead(node),
             )
@@ -313,9 +316,12 @@ class Autopilot:
     def execute(self, step: Step, now_ms: int) -> None:
         """Take `step`. A refusal by the core is logged, and the step is retried later."""
         kind = self._attendance.kind(step.node)
+        if step.action != DEMOTE:
+            self._next_step_ms = now_ms + RETRY_MS
         try:
             if step.action == DEMOTE:
-                self._replica.propose_change(Change(learners=(Member(step.node),)))
+                promoted = (Member(step.successor),) if step.successor else ()
+                self._replica.propose_change(Change(voters=promoted, learners=(Member(step.node),)))
                 self._events.warning("autopilot_demotes", member=step.node, reason=step.reason)
             elif step.action == REMOVE:
                 self._replica.propose_change(Change(removed=(step.node,)))
@@ -327,6 +333,8 @@ class Autopilot:
                 self._events.info("autopilot_hands_over", to=step.node, reason=step.reason)
         except (Refused, InvalidRequest) as error:
             self._events.info("autopilot_waits", action=step.action, member=step.node, reason=str(error))
+            if step.action == DEMOTE:  # a successor that lags by a few entries is soon accepted
+                self._next_demotion_ms = now_ms + (EVALUATE_MS if isinstance(error, Refused) else RETRY_MS)
             return
         self.last = Done(step.action, step.node, step.reason, self._wall_ms())
         if step.action != LEAD and kind.is_temporary:

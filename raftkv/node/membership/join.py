@@ -7,8 +7,8 @@ leader failures and lost or duplicated messages.
 
 - A node joins only if no member has its name. A node that returns under its name without its data has forgotten its
   votes and acknowledgements, so it counts as a different node. An operator, who knows that the old data is gone for
-  good, must run `raftkv member replace`. For an ephemeral node that is known in advance, so the leader makes the same
-  change automatically.
+  good, must run `raftkv member replace`. For an ephemeral node, and with the setting `voters`, the leader makes the same
+  change automatically. It is a joint change in which the new node counts for nothing, and which leaves it a learner.
 - A node whose log tail is uncertain waits for a leader to resolve that. If no leader can be elected without its vote,
   it stops with advice for the operator.
 - Only a node that has never been a member asks to join. A removed node is notified by the leader, and stops. It accepts
@@ -82,13 +82,19 @@ class Holder(Struct):
     lost_ms: int | None = None
 
 
-def is_committed_member(raft: Raft) -> bool:
-    """Return whether a committed, final configuration lists this incarnation of the node as a voter or standby."""
+def has_place(raft: Raft, waits_for_vote: bool) -> bool:
+    """Return whether the log lists this node's name as a voter, a standby, or a learner that `waits_for_vote`."""
+    configuration = raft.configuration
+    return raft.node in (*configuration.voters, *(configuration.learners if waits_for_vote else configuration.standbys))
+
+
+def is_committed_member(raft: Raft, waits_for_vote: bool = False) -> bool:
+    """Return whether this incarnation of the node `has_place` in a committed, final configuration."""
     configuration, known = raft.configuration, raft.view.member(raft.node)
     return (
         known is not None
         and known.incarnation == raft.incarnation
-        and raft.node in (*configuration.voters, *configuration.standbys)
+        and has_place(raft, waits_for_vote)
         and not configuration.outgoing
         and raft.membership.index <= raft.committed
     )
@@ -378,7 +384,7 @@ class JoinProtocol:
             if known is None:
                 reason += self._advice_on_returning(node, announce)
             return AnnounceResponse(Verdict.REMOVED, reason, configuration=raft.membership.index)
-        if is_other and not announce.succeeds:
+        if is_other and not (announce.succeeds or self._replica.kept_voters()):
             self._successors[node] = announce.incarnation
             progress = raft.progress().get(node)
             if progress is not None and progress.incarnation != announce.incarnation:

@@ -1,25 +1,31 @@
-"""How an ephemeral node that joined gives up its place as it closes. Its incarnation can never vote again.
+"""How a node gives up its place as it closes.
 
-- A voter becomes a learner. The next node of its name replaces it and is promoted.
+With the setting `voters`, a voter hands its vote to a waiting learner by the rule in `votes`. Otherwise only an ephemeral
+node that joined takes part. The incarnation of such a node can never vote again, so in both cases:
+
+- A voter becomes a learner even if none waits. The next node of its name replaces it. With `voters` it then leaves the
+  cluster, because that name may never return.
 - A standby that an operator promoted keeps its vote while voters with disks are a majority. Its successor asks to be a
   standby, and would become one once the autopilot has removed the learner.
 - A standby leaves the cluster. If it is one only because an operator demoted it, it stays, so that its successor is a
   standby too.
 - The node keeps running until the change is committed, because the change may need its acknowledgements. It waits
   only briefly, and not at all without a majority.
-- The successor of an initial member keeps its place. The next one may rely on being dialed, or found a second cluster.
+- The successor of an initial member stays a member, and without `voters` a voter. The next one may rely on being
+  dialed, or found a second cluster.
 - A leader never promotes a node that has asked to leave.
 
 The autopilot deals with nodes that end without this. This module is pure.
 """
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.codec.attendance import MemberKind
 from raftkv.codec.peer_messages import Health, LeaveRequest, LeaveResponse
 from raftkv.errors import InvalidRequest, Refused
+from raftkv.node.membership.votes import Votes, reassign
 from raftkv.node.replica.replica import Replica
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
@@ -37,20 +43,23 @@ class Leaving:
 
     Args:
         replica: the node's replica.
-        request: what this node asks for as it closes, or None if it keeps its place.
+        request: what this node asks for as it closes.
         send: sends a peer message.
         health: returns the report of a connected peer, or None.
         kind: returns how a member was started.
+        votes: knows how many voters are wanted, and who waits.
     """
 
     def __init__(
         self,
         replica: Replica,
-        request: LeaveRequest | None,
+        request: LeaveRequest,
         send: Callable[[NodeId, object], bool],
         health: Callable[[NodeId], Health | None],
         kind: Callable[[NodeId], MemberKind],
+        votes: Votes,
     ) -> None:
+        self._votes = votes
         self._kind = kind
         self._replica = replica
         self._request = request
@@ -70,7 +79,7 @@ class Leaving:
 
     def poll(self, now_ms: int) -> bool:
         """Ask to leave, if this node should. Return whether it has nothing more to wait for."""
-        if self._request is None or self._is_done or self._kind(self._replica.node) is MemberKind.INITIAL:
+        if self._is_done or not self._takes_part(self._replica.node, self._request):
             return True
         if self._started_ms is None:
             if self._request.standby and self._may_keep_vote():
@@ -79,8 +88,11 @@ class Leaving:
         if now_ms >= self._ask_at_ms:
             self._ask_at_ms = now_ms + ASK_MS
             timeout_ms = LEADERLESS_TIMEOUT_MS if self._replica.raft.leader is None else LEAVE_TIMEOUT_MS
-            self._is_done = now_ms - self._started_ms >= timeout_ms or not self._ask(self._request)
+            self._is_done = now_ms - self._started_ms >= timeout_ms or not self._ask(self._request, now_ms)
         return self._is_done
+
+    def _takes_part(self, node: NodeId, request: LeaveRequest) -> bool:
+        return self._votes.kept() > 0 or not (request.may_return or self._kind(node) is MemberKind.INITIAL)
 
     def _may_keep_vote(self) -> bool:
         raft = self._replica.raft
@@ -88,23 +100,26 @@ class Leaving:
         with_disks = {node: 1 for node in others if (health := self._health(node)) is not None and not health.ephemeral}
         return raft.node in raft.configuration.voters and raft.view.agreed(with_disks) >= 1
 
-    def _ask(self, request: LeaveRequest) -> bool:
+    def _ask(self, request: LeaveRequest, now_ms: int) -> bool:
         """Send `request` to every voter, since any may lead next. Return whether an answer is worth waiting for."""
         raft = self._replica.raft
         asked = sorted({*raft.view.voting, raft.leader or raft.node} - {raft.node})
-        reachable = [node for node in asked if self._health(node) is not None]
+        reachable = {node: health for node in asked if (health := self._health(node)) is not None}
+        too_old = [node for node, health in reachable.items() if request.may_return and health.voters is None]
         for node in reachable:
-            self._send(node, request)
+            if node not in too_old:
+                self._send(node, request)
         if raft.leader is not None and raft.leader != raft.node:
-            return True
+            return raft.leader not in too_old
         has_majority = raft.view.agreed(dict.fromkeys((*reachable, raft.node), 1)) >= 1
-        return has_majority and not self._grant(raft.node, request)
+        return has_majority and not self._grant(raft.node, request, now_ms)
 
     def on_response(self, response: LeaveResponse) -> None:
         """Handle the leader's confirmation. A deposed leader may not know that this node has been promoted."""
         raft = self._replica.raft
         votes = raft.node in raft.view.voting and raft.view.knows(raft.node, raft.incarnation)
-        self._is_done |= self.has_begun and response.incarnation == raft.incarnation and not votes
+        if self.has_begun and response.incarnation == raft.incarnation:
+            self._is_done |= self._request.may_return or not votes
 
     # The other nodes.
 
@@ -117,26 +132,45 @@ class Leaving:
         """Discard the request that came on an earlier connection. A closing node repeats it."""
         self._closing.pop(node, None)
 
-    def on_request(self, sender: NodeId, request: LeaveRequest) -> None:
+    def on_request(self, sender: NodeId, request: LeaveRequest, now_ms: int) -> None:
         """Handle a request, and confirm it once nothing remains to be done."""
-        if self._kind(sender) is not MemberKind.INITIAL and self._grant(sender, request):
+        if self._takes_part(sender, request) and self._grant(sender, request, now_ms):
             self._send(sender, LeaveResponse(request.incarnation))
 
-    def _grant(self, node: NodeId, request: LeaveRequest) -> bool:
+    def _grant(self, node: NodeId, request: LeaveRequest, now_ms: int) -> bool:
         """As the leader, start the change for all closing nodes. Return whether that of `node` is complete."""
         raft = self._replica.raft
         self._closing[node] = request
         self._closing = {name: asked for name, asked in sorted(self._closing.items()) if self.is_closing(name)}
-        configuration = raft.configuration
+        configuration, kept = raft.configuration, self._votes.kept()
         if raft.role is not Role.LEADER or configuration.outgoing or raft.membership.index > raft.committed:
             return False
-        demoted = [name for name in self._closing if name in configuration.voters]
-        if len(demoted) == len(configuration.voters):
+        ending = {name: asked for name, asked in self._closing.items() if not asked.may_return}
+        demoted, promoted = self._handover(kept, now_ms)
+        demoted = sorted({*demoted, *ending.keys() & configuration.voters})
+        if len(demoted) == len(configuration.voters) and not promoted:
             demoted.remove(raft.node if raft.node in demoted else demoted[0])
-        removed = [name for name, asked in self._closing.items() if asked.standby and name in configuration.standbys]
-        if node not in demoted and node not in removed:
+        removed = [
+            name
+            for name, asked in ending.items()
+            if name in configuration.learners
+            if (
+                asked.standby if name in configuration.standbys else kept and self._kind(name) is not MemberKind.INITIAL
+            )
+        ]
+        if node in demoted:
+            change = Change(voters=tuple(map(Member, promoted)), learners=tuple(map(Member, demoted)))
+        elif node in removed:
+            change = Change(removed=tuple(removed))
+        else:
             return True
-        change = Change(learners=tuple(map(Member, demoted))) if node in demoted else Change(removed=tuple(removed))
         with contextlib.suppress(Refused, InvalidRequest):  # the node asks again
             self._replica.propose_change(change)
         return False
+
+    def _handover(self, kept: int, now_ms: int) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
+        """Return the closing voters that a cluster with `kept` voters can spare, and the learners that get a vote."""
+        voters = self._replica.raft.configuration.voters
+        vacant = sorted(self._closing.keys() & voters, key=lambda name: (self._closing[name].may_return, name))
+        waiting = [name for name in self._votes.waiting(now_ms) if name not in self._closing]
+        return reassign(len(voters), kept, vacant, waiting) if kept else ((), ())

@@ -144,6 +144,10 @@ class Replica:
         """Why this node must remain the only member of the only group, if it must."""
         self.obstacle_to_change: Callable[[], str] = lambda: ""
         """Returns why membership changes have to wait; otherwise empty."""
+        self.kept_voters: Callable[[], int] = lambda: 0
+        """Returns how many voters the cluster keeps, or 0; see `membership.votes`."""
+        self.waits_for_vote = False
+        """Whether this node has caught up as a learner of a cluster that has all its voters."""
         self.survives: Callable[[StorageError], bool] = lambda error: False
         """Returns whether the node goes on after a disk error. It has then set `DiskSpace.files_lost`."""
         self.node: NodeId = raft.node

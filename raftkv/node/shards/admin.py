@@ -80,7 +80,8 @@ class ShardAdmin:
         members = tuple(map(self._standby, sorted(names)))
         if raft.configuration.outgoing or raft.membership.index > raft.committed:
             raise Busy("a membership change is in progress; wait until it is complete")
-        if joining := sorted({*raft.configuration.learners} - {*raft.configuration.standbys}):
+        joining = sorted({*raft.configuration.learners} - {*raft.configuration.standbys})
+        if joining and not 0 < self._replica.kept_voters() <= len(raft.configuration.voters):
             raise Busy(f"{joining[0]} is joining as a voter; wait until it is one, or remove it")
         self._group.propose(msgspec.structs.replace(cut, members=members))
         return child

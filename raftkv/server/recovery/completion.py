@@ -84,7 +84,9 @@ class Completion:
 
     def _awaited(self, recovery: Recovery) -> list[NodeId]:
         configuration = self._raft.membership.at(self._raft.committed)
-        joined = (*(configuration.outgoing or configuration.voters), *configuration.standbys)
+        voters = configuration.outgoing or configuration.voters
+        is_full = 0 < self._io.node.votes.kept() <= len(voters)
+        joined = (*voters, *(configuration.learners if is_full else configuration.standbys))
         return [name for name in recovery.awaited if name not in joined]
 
     async def _advance(self) -> None:

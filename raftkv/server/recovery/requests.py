@@ -196,7 +196,7 @@ class RecoveryRequests:
         return replace(
             data,
             leader=raft.leader or "",
-            is_member=is_committed_member(raft),
+            is_member=is_committed_member(raft, self._io.node.replica.waits_for_vote),
             is_complete=record is not None and record.is_done,
             waits_for=self._completion.waits_for(),
         )

@@ -9,6 +9,7 @@
 - `versions`: the machine versions in the log during rolling upgrades.
 - `autopilot`: the autopilot's removals and leadership transfers.
 - `leaving`: an ephemeral node that was allowed to close has no vote.
+- `votes`: with the setting `voters`, the voters stay within that number, and no vote passes with a name.
 - `shutdown`: a graceful shutdown answers its requests and transfers leadership.
 - `pops`: each popped element reaches its client.
 - `model`: an independent state machine, with `model_values`, `model_collections`, `model_databases`,
@@ -20,7 +21,7 @@ At the end, every started membership change must be complete and every removed n
 version must never fall or exceed what a member allows, and must rise once an upgrade is complete. The log's clock and
 absolute times must be right to 0.5 s, beyond the run's real delays and drift.
 
-The autopilot may not remove a responsive member or go below `min_voters`. A graceful shutdown must answer every
+The autopilot may not remove a responsive member or go below `voters` or `min_voters`. A graceful shutdown must answer every
 accepted request and transfer the leadership, unless it times out.
 
 In 20% of seeds, lock holders, watchers, a task producer and workers also use the cluster. They move between nodes, are

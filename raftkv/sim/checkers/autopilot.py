@@ -2,7 +2,7 @@
 
 - A member that answered the leader steadily during the grace period is not removed. The autopilot samples the core's
   activity flags, so it may miss an isolated response.
-- A removal leaves at least the minimum number of voters. A demotion may count one learner among them.
+- A removal leaves at least the minimum number of voters. A demotion may count its successor among them.
 - A leader keeps its role for at least `move_after_ms` before the autopilot transfers it.
 """
 
@@ -74,9 +74,7 @@ class AutopilotChecker:
             if (led_ms := now_ms - self._follower_ms) < settings.move_after_ms:
                 raise Violation("autopilot waits", f"{leader} transfers leadership after only {led_ms} ms")
             return
-        configuration = self._raft.configuration
-        waiting = step.action == DEMOTE and configuration.learners != configuration.standbys
-        if step.node in voters and len(voters) + waiting <= settings.min_voters:
+        if step.node in voters and len(voters) + bool(step.successor) <= (settings.voters or settings.min_voters):
             raise Violation("autopilot keeps voters", f"{leader} removes {step.node} from the voters {voters}")
         steady_ms = self._steady_ms.get(step.node)
         grace_ms = MISSING_MS if step.action == DEMOTE else settings.remove_after_ms

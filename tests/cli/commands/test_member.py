@@ -13,9 +13,10 @@ from raftkv import Node
 from raftkv.admin import completion
 from raftkv.admin.reporter import SILENT
 from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
-from raftkv.errors import ReplyError, Uncertain
+from raftkv.errors import InvalidRequest, ReplyError, Uncertain
 from raftkv.raft.membership import Membership
 from raftkv.raft.types import Configuration, Member, SnapshotMeta
+from raftkv.server import operator_client
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
 from tests.objects.sites import SECRET, site_at
@@ -79,7 +80,23 @@ def test_the_autopilot_is_paused_beside_nodes_without_a_client_port(mixed):
 
 
 @pytest.mark.long
-def test_the_error_for_a_leader_without_a_client_port_names_a_way_that_works(mixed):
+def test_commands_reach_a_leader_without_a_client_port_through_another_node(mixed):
+    mixed.lead("n2")
+    assert json.loads(mixed.run("autopilot status --json").stdout)["leader"] == "n2"
+    assert [row["client"] for row in json.loads(mixed.run("member list --json").stdout)] == [mixed.server, None, None]
+    follower = mixed.nodes["n1"]
+    with pytest.raises(ReplyError, match="not a member"):
+        follower.client.execute("RAFTKV.CHANGE", follower.status().configuration, "promote", "n9")
+    done = mixed.run("member demote n3")
+    assert (done.exit_code, mixed.voters()) == (0, ["n1", "n2"]), done.output
+
+
+@pytest.mark.long
+def test_the_error_for_a_leader_that_gets_no_relayed_request_names_a_way_that_works(mixed, monkeypatch):
+    async def refuse(*arguments):
+        raise InvalidRequest("n2 runs a release that does not know this request")
+
+    monkeypatch.setattr(operator_client, "ask_node", refuse)
     mixed.lead("n2")
     refused = mixed.run("member demote n3")
     assert (refused.exit_code, mixed.voters()) == (1, ["n1", "n2", "n3"])

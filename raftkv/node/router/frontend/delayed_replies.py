@@ -1,4 +1,5 @@
-"""Local commands whose reply is delayed: WAIT, RAFTKV.WAITBACKUP, DEBUG SLEEP, SCRIPT KILL, and INFO while it counts.
+"""Local commands whose reply is delayed: WAIT, RAFTKV.WAITBACKUP, DEBUG SLEEP, SCRIPT KILL, INFO while it counts,
+and the commands that are relayed to the leader.
 
 Such a request stays at the head of its connection's backlog, and later requests wait. It is dispatched again when it
 may be answered. commands/dispatch.py computes the reply.
@@ -7,12 +8,13 @@ WAIT's count is a lower bound. A committed write is on the disks of a majority, 
 leader learns more from append responses, and other nodes ask the leader (`replica.match_index`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
+from raftkv.codec.operator_requests import AskLeader
 from raftkv.kv.arguments import INT64_MAX, integer, timeout_in_ms
 from raftkv.kv.command import ConnectionCommand
-from raftkv.kv.replies import CommandError, Failure
+from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.node.router.backup.waits import WAIT_BACKUP, BackupWaits
 from raftkv.node.router.connection import Connection
 from raftkv.node.router.frontend.blocked_clients import UNBLOCKED
@@ -24,6 +26,7 @@ from raftkv.raft.types import Index
 
 _NEVER: Final = 1 << 62
 """Stands for an unreachable number of nodes, and for no deadline."""
+_NO_ANSWER: Final = Failure("UNCERTAIN", "the leader has not answered")
 
 
 class _Delay:
@@ -64,6 +67,10 @@ class DelayedReplies:
         self._soonest_ms = _NEVER
         self._released = False
         self.keys = KeyCount(replica)
+        self.ask_leader: Callable[[AskLeader, Callable[[Reply], None]], bool] = lambda request, done: False
+        """See `LeaderRelay.ask`."""
+        self.relayed: dict[int, Reply] = {}
+        """By connection id: the leader's reply, until the command's handler takes it."""
 
     @property
     def awaited(self) -> Index:
@@ -110,6 +117,8 @@ class DelayedReplies:
         if held.failure is not None:
             self._scripts.cancel_kill(connection)
             self._backup_waits.cancel(connection)
+            if self.relayed.pop(connection.id, None) is not None:
+                raise CommandError(_NO_ANSWER)
             raise CommandError(held.failure)
         return held.done
 
@@ -137,9 +146,26 @@ class DelayedReplies:
                 return _Delay(connection, 0, _NEVER, now_ms + wait_ms) if wait_ms else None
             if command.name == "info" and not connection.ended and self.keys.begin(command.args, now_ms):
                 return _Delay(connection, 0, _NEVER, now_ms + MAX_WAIT_MS, for_count=True)
+            if command.name == "raftkv.change" and len(command.args) % 2:
+                return self._relay(connection, change_arguments(command.args))
+            if command.name == "raftkv.status" and [arg.upper() for arg in command.args] == [b"LEADER"]:
+                return self._relay(connection, AskLeader())
         except CommandError:
             pass  # executing the command reports the error
         return None
+
+    def _relay(self, connection: Connection, request: AskLeader) -> _Delay | None:
+        held = _Delay(connection, 0, _NEVER, _NEVER)
+
+        def done(reply: Reply) -> None:
+            if self.held.get(connection.id) is held:
+                self.relayed[connection.id] = reply
+                self.unblock(connection.id, error=False)
+
+        if not self.ask_leader(request, done):
+            return None
+        self.relayed[connection.id] = _NO_ANSWER
+        return held
 
     def poll(self, now_ms: int) -> None:
         """Mark dirty the connections whose request may be answered now."""
@@ -177,6 +203,7 @@ class DelayedReplies:
     def forget(self, connection: Connection) -> None:
         """Remove a closed connection."""
         self.held.pop(connection.id, None)
+        self.relayed.pop(connection.id, None)
 
     def release(self) -> None:
         """End all delays, now and in future, because the node is stopping."""
@@ -191,6 +218,12 @@ def wait_arguments(args: Sequence[bytes]) -> tuple[int, int]:
         CommandError: an argument is invalid.
     """
     return integer(args[0]), timeout_in_ms(args[1])
+
+
+def change_arguments(args: Sequence[bytes]) -> AskLeader:
+    """Parse RAFTKV.CHANGE's index, and its pairs of a verb and a member. Raises `CommandError`."""
+    words = [arg.decode("utf-8", "replace") for arg in args[1:]]
+    return AskLeader(integer(args[0]), tuple(zip(words[::2], words[1::2], strict=True)))
 
 
 def sleep_argument(args: Sequence[bytes]) -> int:

@@ -9,7 +9,8 @@ import re
 from collections.abc import Sequence
 from functools import cached_property
 
-from raftkv.kv.arguments import database, integer
+from raftkv.errors import NotLeader
+from raftkv.kv.arguments import database
 from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.table import SPECS, wrong_arity
 from raftkv.kv.replies import OK, Reply, Simple, Verbatim, fail
@@ -36,7 +37,7 @@ from raftkv.node.router.frontend.commands.refusals import refusals
 from raftkv.node.router.frontend.commands.server import diagnostics
 from raftkv.node.router.frontend.commands.shard import shard_handlers
 from raftkv.node.router.frontend.commands.slowlog import SlowLogCommands
-from raftkv.node.router.frontend.delayed_replies import wait_arguments
+from raftkv.node.router.frontend.delayed_replies import change_arguments, wait_arguments
 from raftkv.node.router.interfaces import NodeFacts
 from raftkv.node.router.shards.map_readers import MAP_COMMANDS, MapReaders
 from raftkv.node.router.shards.requests import NATIVE
@@ -90,7 +91,7 @@ class LocalCommands:
             "raftkv.change": self._change,
             "raftkv.index": self._index,
             "raftkv.read": self._read,
-            "raftkv.status": lambda connection, args: self._operations.status(),
+            "raftkv.status": self._status,
             "raftkv.transfer": self._transfer,
             "readonly": self._readonly,
             "readwrite": self._readwrite,
@@ -237,9 +238,21 @@ class LocalCommands:
         """RAFTKV.CHANGE index verb member [verb member …]"""
         if len(args) % 2 != 1:
             wrong_arity("raftkv.change")
-        words = [arg.decode("utf-8", "replace") for arg in args[1:]]
+        if connection.id in self._delayed.relayed:
+            return self._delayed.relayed.pop(connection.id)
+        change = change_arguments(args)
         with refusals():
-            return self._operations.change(integer(args[0]), list(zip(words[::2], words[1::2], strict=True)))
+            return self._operations.change(change.at, list(change.steps))
+
+    def _status(self, connection: Connection, args: Sequence[bytes]) -> Reply:
+        """RAFTKV.STATUS [LEADER]"""
+        if [arg.upper() for arg in args] not in ([], [b"LEADER"]):
+            fail("syntax error")
+        if args and connection.id in self._delayed.relayed:
+            return self._delayed.relayed.pop(connection.id)
+        if args and self._replica.leader != self._replica.node:
+            fail(str(NotLeader(self._replica.leader)), code="CLUSTERDOWN")
+        return self._operations.status()
 
     # HELLO [protocol [AUTH name password] [SETNAME name]]
 

@@ -1,0 +1,151 @@
+"""With the setting `voters`, a cluster keeps that many voters while nodes come and go."""
+
+import itertools
+
+import pytest
+from msgspec.structs import replace
+
+from raftkv.codec.attendance import MemberKind
+from raftkv.codec.peer_messages import LeaveRequest
+from raftkv.node.membership.attendance import MISSING_MS
+from raftkv.node.membership.votes import reassign
+from raftkv.raft.changes import Change
+from raftkv.raft.types import Member
+from tests.membership.scene import running
+
+DISK = MemberKind.JOINED
+FIRST = ("n1", "n2", "n3")
+
+
+def follower_of(scene):
+    return next(scene.nodes[name] for name in scene.configuration.voters if scene.nodes[name] is not scene.leader)
+
+
+def test_the_rule_approaches_the_wanted_number_and_never_passes_it():
+    for voters, wanted, vacant, waiting in itertools.product(range(1, 8), range(1, 8), range(4), range(4)):
+        if vacant <= voters:
+            demoted, promoted = reassign(voters, wanted, "abc"[:vacant], "xyz"[:waiting])
+            assert min(voters, wanted) <= voters - len(demoted) + len(promoted) <= max(voters, wanted)
+            assert voters - vacant + len(promoted) >= min(wanted, voters - vacant + waiting)
+
+
+@pytest.mark.long
+def test_newcomers_vote_only_until_there_are_enough_voters():
+    with running(1, voters=3) as scene:
+        for name in ("n2", "n3", "n4"):
+            scene.join(name, DISK)
+        scene.run(1_000)
+        assert (scene.configuration.voters, scene.configuration.learners) == (FIRST, ("n4",))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("leads", [False, True])
+def test_one_change_moves_a_silent_vote_and_its_holder_then_waits(leads):
+    with running(3, voters=3) as scene:
+        scene.join("n4", DISK)
+        gone = scene.leader if leads else follower_of(scene)
+        gone.kill()
+        scene.run(MISSING_MS - 500)
+        assert scene.configuration.voters == FIRST
+        scene.until(lambda: scene.configuration.voters != FIRST)
+        assert {*scene.configuration.voters} == {*FIRST, "n4"} - {gone.name}
+        gone.start()
+        scene.until(lambda: gone.replica.waits_for_vote)
+        scene.run(1_000)
+        assert scene.configuration.learners == (gone.name,)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["kill", "shut_down"])
+def test_a_voter_keeps_its_vote_while_only_a_standby_could_take_it(end):
+    with running(3, voters=3) as scene:
+        scene.join("n4", DISK, standby=True)
+        getattr(follower_of(scene), end)()
+        scene.run(5_000)
+        assert scene.configuration.voters == FIRST
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("at_once", [1, 3])
+def test_closing_voters_hand_their_votes_over(at_once):
+    with running(3, voters=3) as scene:
+        for name in ("n4", "n5", "n6"):
+            scene.join(name, DISK)
+        for names in itertools.batched(FIRST, at_once, strict=True):
+            scene.close(*(scene.nodes[name] for name in names))
+            assert {*names}.isdisjoint(scene.configuration.voters)
+        assert (scene.configuration.voters, scene.configuration.learners) == (("n4", "n5", "n6"), FIRST)
+
+
+@pytest.mark.long
+def test_an_ephemeral_node_that_closes_leaves_nothing_behind():
+    with running(2, voters=3) as scene:
+        voter, waiting, _ = (scene.join(name) for name in ("n3", "n4", "n5"))
+        scene.close(waiting)
+        scene.close(voter)
+        assert (scene.configuration.voters, scene.configuration.learners) == (("n1", "n2", "n5"), ())
+
+
+@pytest.mark.long
+def test_a_voter_that_returns_empty_votes_only_after_it_has_caught_up():
+    with running(3, voters=3) as scene:
+        node = follower_of(scene)
+        node.kill()
+        scene.join(node.name, DISK)
+        assert Member(node.name, node.incarnation, f"{node.name}:7000") in scene.configuration.members
+        assert scene.configuration.voters == FIRST
+
+
+@pytest.mark.long
+def test_a_newcomer_is_not_ready_while_a_voter_is_missing():
+    """The platform would stop a second voter."""
+    with running(3, voters=3) as scene:
+        follower_of(scene).kill()
+        scene.join("n4", DISK)
+        assert "n4" in scene.configuration.voters
+
+
+@pytest.mark.long
+def test_a_surplus_vote_ends_only_with_its_holder():
+    with running(5, voters=3) as scene:
+        scene.run(4_000)
+        assert len(scene.configuration.voters) == 5
+        scene.close(follower_of(scene))
+        follower_of(scene).kill()
+        scene.until(lambda: len(scene.configuration.voters) == 3)
+
+
+@pytest.mark.long
+def test_the_largest_setting_of_the_connected_members_holds_whoever_leads():
+    with running(3) as scene:
+        scene.nodes["n4"].voters, scene.nodes["n5"].voters = 3, 4
+        scene.join("n4", DISK)
+        scene.run(1_000)
+        assert scene.configuration.voters == FIRST
+        scene.join("n5", DISK)
+        scene.run(1_000)
+        assert len(scene.configuration.voters) == 4
+
+
+@pytest.mark.long
+def test_a_paused_autopilot_moves_no_silent_vote():
+    with running(3, voters=3) as scene:
+        scene.join("n4", DISK)
+        scene.leader.replica.propose_change(Change(autopilot_paused=True))
+        follower_of(scene).kill()
+        scene.run(5_000)
+        assert scene.configuration.voters == FIRST
+
+
+@pytest.mark.long
+def test_a_node_with_a_disk_does_not_ask_release_2_0_to_take_its_vote():
+    """That release would take it for an ephemeral node, and demote it without a successor."""
+    with running(3, voters=3) as scene:
+        node, sent = follower_of(scene), []
+        for other in (scene.nodes[name] for name in FIRST if name != node.name):
+            report = other.node.health.own_report
+            other.node.health.own_report = lambda digests, report=report: replace(report(digests), voters=None)
+        scene.run(500)
+        node.node.leaving._send = lambda to, message: sent.append(message)
+        scene.close(node)
+        assert not [message for message in sent if isinstance(message, LeaveRequest)]

@@ -1,0 +1,70 @@
+"""Mutants of the rule that keeps a number of voters."""
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from raftkv.node.membership import autopilot
+from raftkv.node.membership.leaving import Leaving
+from raftkv.node.membership.votes import Votes
+from raftkv.raft import changes, leader
+from tests.membership import test_votes
+from tests.mutants.cluster import simulated
+from tests.mutants.mutant import Checks
+from tests.mutants.registry import plant
+from tests.sim.test_lifecycle import KEPT_VOTERS
+
+
+@plant("voters-are-limited", by=simulated(KEPT_VOTERS, "voters are limited"))
+def every_newcomer_votes(patch):
+    """A learner is promoted however many voters there are."""
+    patch.setattr(Votes, "may_promote", lambda self, node, min_voters, now_ms: True)
+
+
+@plant(
+    "voters-are-limited", by=Checks((test_votes.test_the_largest_setting_of_the_connected_members_holds_whoever_leads,))
+)
+def only_the_leaders_setting_counts(patch):
+    """The number of voters changes with the leader."""
+    patch.setattr(Votes, "kept", lambda self: self._own)
+
+
+@plant(
+    "vote-needs-successor",
+    by=Checks((partial(test_votes.test_a_voter_keeps_its_vote_while_only_a_standby_could_take_it, "kill"),)),
+)
+def a_silent_voter_is_always_demoted(patch):
+    """Nothing takes its place, so the data is on fewer disks."""
+    patch.setattr(autopilot, "reassign", lambda voters, wanted, vacant, waiting: (vacant, waiting))
+
+
+@plant("vote-needs-successor", by=Checks((partial(test_votes.test_closing_voters_hand_their_votes_over, 3),)))
+def a_closing_voter_keeps_its_vote(patch):
+    """It does so although a learner waits."""
+    patch.setattr(Leaving, "_handover", lambda self, kept, now_ms: ((), ()))
+
+
+@plant(
+    "empty-voter-waits",
+    by=Checks((test_votes.test_a_voter_that_returns_empty_votes_only_after_it_has_caught_up,), "inherited"),
+)
+def an_empty_node_inherits_the_vote_of_its_name(patch):
+    """The change that admits it leaves it a voter."""
+
+    def begin(configuration, change):
+        heirs = tuple(member for member in change.joining if member.id in configuration.voters)
+        begun = changes.begin(configuration, change)
+        return replace(begun, voters=configuration.voters, learners=configuration.learners) if heirs else begun
+
+    patch.setattr(leader, "begin", begin)
+    patch.setattr(leader.Leader, "_check_voters", lambda self, view: None)
+
+
+@plant("newcomer-is-ready-last", by=Checks((test_votes.test_a_newcomer_is_not_ready_while_a_voter_is_missing,)))
+def a_learner_is_ready_beside_a_dead_voter(patch):
+    """It does not check that the voters answer."""
+
+    def tick(self, now_ms):
+        self._replica.waits_for_vote = self._replica.node in self._replica.raft.configuration.learners
+
+    patch.setattr(Votes, "tick", tick)
