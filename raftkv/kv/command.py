@@ -63,6 +63,12 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     """For such a wrapper, the base class of the commands that it holds."""
     grows: ClassVar[bool] = False
     """Whether it may enlarge the state, and is refused when space is short (`kv.growth`). True for writes by default."""
+    pops: ClassVar[bool] = False
+    """Whether its reply may be the only copy of what it removes, so that it must not time out (`replicated.pops`)."""
+    removes: ClassVar[bool] = False
+    """Whether it removes keys or elements without returning them. After a read in a transaction, that is a pop too."""
+    replaces: ClassVar[bool] = False
+    """Whether it deletes or replaces every key that it writes, whatever that held. An undo leaves those keys alone."""
     recreates: ClassVar[bool] = False
     """Whether it deletes an existing target first, which then causes the keyspace event `new`."""
     logged_as: ClassVar[str] = ""

@@ -9,8 +9,7 @@ The entry's total never refuses a command. It decides when the remaining command
 All numbers here are machine rules, because they decide what a command does. Version 1 entries use
 `kv.versions.v1_rules.SharedBudget`.
 
-The limits on bytes concern `APPEND`, `SETRANGE`, `SETBIT`, `BITFIELD`, `BITOP`, `COPY`, `RENAME`, changes of expiry,
-`SET` with `GET`, `GETSET`, `GETDEL` and `GETEX`.
+The limits on bytes concern writes that rewrite, copy or return stored data. That includes changes of expiry.
 
 *Steps:*
 

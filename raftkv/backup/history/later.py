@@ -15,7 +15,7 @@ from raftkv.backup.history import removals
 from raftkv.backup.history.removals import Removed
 from raftkv.backup.history.selection import DIRECTORIES, Matcher
 from raftkv.kv.command import Command
-from raftkv.kv.commands import databases, dump, generic, geo, hash_combined, hashes, lists, sets, sort, sorted_sets
+from raftkv.kv.commands import databases, generic, hash_combined, hashes, lists, sets, sorted_sets
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.databases import DATABASES
 from raftkv.kv.encoding import STREAM, Value, decode_header, visible_type
@@ -23,12 +23,6 @@ from raftkv.kv.keyspace import Changes, Keyspace
 
 MAX_EXPIRY_COPIES = 16
 """Keys that a mistaken TTL has deleted at more different times than this are left alone, if they were written before."""
-
-_REPLACING: Final = (
-    generic.Rename, generic.Copy, databases.CopyToDatabase, databases.Move, dump.Restore, sort.Sort, geo.StorePlaces,
-    sets.StoreCombined, sorted_sets.StoreCombined, sorted_sets.StoreRange,
-)  # fmt: skip
-"""The commands that delete or replace every key that they write."""
 
 _ZADD_XX: Final = 2
 """The bit of that option in a logged ZADD."""
@@ -150,7 +144,7 @@ class LaterWrites:
     ) -> None:
         written.elements.update(map(hash, _stored_elements(command)))
         old, _ = self._values(database, key)
-        written.deleted |= isinstance(command, _REPLACING) or bool(old and now and now[0] != old.type)
+        written.deleted |= command.replaces or bool(old and now and now[0] != old.type)
         if now and now[1] != (before[1] if before else 0):
             written.expiry_ms = now[1]
 

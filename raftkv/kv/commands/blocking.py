@@ -100,6 +100,7 @@ class BlockingPop(Blocking, frozen=True, array_like=True, gc=False, tag=100):
 
     of: ClassVar[int] = LIST
     grows = False
+    pops = True
 
     keys: tuple[bytes, ...]
     left: bool
@@ -124,6 +125,7 @@ class BlockingMove(Blocking, frozen=True, array_like=True, gc=False, tag=101):
     logged_as: ClassVar[str] = "BLMOVE"
     of: ClassVar[int] = LIST
     nothing: ClassVar[Reply] = None
+    pops = True
 
     source: bytes
     destination: bytes
@@ -147,6 +149,7 @@ class BlockingPopFirst(Blocking, frozen=True, array_like=True, gc=False, tag=102
     logged_as: ClassVar[str] = "BLMPOP"
     of: ClassVar[int] = LIST
     grows = False
+    pops = True
 
     keys: tuple[bytes, ...]
     left: bool
@@ -285,6 +288,7 @@ class BlockingPopMember(Blocking, frozen=True, array_like=True, gc=False, tag=16
 
     of: ClassVar[int] = SORTED_SET
     grows = False
+    pops = True
 
     keys: tuple[bytes, ...]
     backwards: bool
@@ -310,6 +314,7 @@ class BlockingPopFromFirst(Blocking, frozen=True, array_like=True, gc=False, tag
     logged_as: ClassVar[str] = "BZMPOP"
     of: ClassVar[int] = SORTED_SET
     grows = False
+    pops = True
 
     keys: tuple[bytes, ...]
     count: Annotated[int, Meta(ge=1, le=INT64_MAX)]

@@ -384,6 +384,7 @@ class ReadGroup(Write, frozen=True, array_like=True, gc=False, tag=213):
 
     logged_as: ClassVar[str] = "XREADGROUP"
     grows = False
+    pops = True
 
     request: GroupReadRequest
 
@@ -397,6 +398,7 @@ class AwaitGroup(Blocking, frozen=True, array_like=True, gc=False, tag=214):
     logged_as: ClassVar[str] = "XREADGROUP"
     of: ClassVar[int] = STREAM
     grows = False
+    pops = True
 
     request: GroupReadRequest
 

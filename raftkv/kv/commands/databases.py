@@ -27,6 +27,7 @@ class CopyToDatabase(Write, frozen=True, array_like=True, gc=False, tag=403):
     since_version: ClassVar[int] = 2
     slow: ClassVar[bool] = True
     recreates = True
+    replaces = True
 
     key: bytes
     to: bytes
@@ -51,6 +52,7 @@ class Move(Write, frozen=True, array_like=True, gc=False, tag=404):
     since_version: ClassVar[int] = 2
     slow: ClassVar[bool] = True
     grows = False
+    replaces = True
 
     key: bytes
     target: Database

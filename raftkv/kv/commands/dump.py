@@ -81,6 +81,7 @@ class Restore(Write, frozen=True, array_like=True, gc=False, tag=52):
     logged_as: ClassVar[str] = "RESTORE"
     slow: ClassVar[bool] = True
     recreates = True
+    replaces = True
 
     key: bytes
     ttl: bytes

@@ -82,6 +82,7 @@ class Delete(Write, frozen=True, array_like=True, gc=False, tag=5):
 
     logged_as: ClassVar[str] = "DEL"
     grows = False
+    removes = True
 
     keys: tuple[bytes, ...]
 
@@ -145,8 +146,8 @@ class Rename(Write, frozen=True, array_like=True, gc=False, tag=38):
 
     logged_as: ClassVar[str] = "RENAME"
     recreates = True
-
     grows = False
+    replaces = True
 
     key: bytes
     to: bytes
@@ -179,6 +180,7 @@ class Copy(Write, frozen=True, array_like=True, gc=False, tag=39):
     logged_as: ClassVar[str] = "COPY"
     slow: ClassVar[bool] = True
     recreates = True
+    replaces = True
 
     key: bytes
     to: bytes

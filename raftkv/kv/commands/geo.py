@@ -320,6 +320,7 @@ class StorePlaces(Write, frozen=True, array_like=True, gc=False, tag=704):
 
     logged_as: ClassVar[str] = "GEOSEARCHSTORE/GEORADIUS"
     since_version: ClassVar[int] = 3
+    replaces = True
 
     name: bytes
     key: bytes

@@ -127,6 +127,7 @@ class GetAndDeleteFields(Write, frozen=True, array_like=True, gc=False, tag=228)
     logged_as: ClassVar[str] = "HGETDEL"
     since_version: ClassVar[int] = 7
     grows = False
+    pops = True
 
     key: bytes
     fields: tuple[bytes, ...]

@@ -223,6 +223,7 @@ class DeleteFields(Write, frozen=True, array_like=True, gc=False, tag=66):
 
     logged_as: ClassVar[str] = "HDEL"
     grows = False
+    removes = True
 
     key: bytes
     fields: tuple[bytes, ...]

@@ -67,6 +67,7 @@ class ListPop(Write, frozen=True, array_like=True, gc=False, tag=81):
     """LPOP, RPOP. Replies with one element without `count`, and with a list otherwise."""
 
     grows = False
+    pops = True
 
     key: bytes
     left: bool
@@ -94,6 +95,7 @@ class ListPopFirst(Write, frozen=True, array_like=True, gc=False, tag=82):
 
     logged_as: ClassVar[str] = "LMPOP"
     grows = False
+    pops = True
 
     keys: tuple[bytes, ...]
     left: bool
@@ -224,6 +226,7 @@ class ListTrim(Write, frozen=True, array_like=True, gc=False, tag=87):
 
     logged_as: ClassVar[str] = "LTRIM"
     grows = False
+    removes = True
 
     key: bytes
     start: int
@@ -256,6 +259,7 @@ class ListMove(Write, frozen=True, array_like=True, gc=False, tag=88):
     """LMOVE, RPOPLPUSH."""
 
     logged_as: ClassVar[str] = "LMOVE"
+    pops = True
 
     source: bytes
     destination: bytes
@@ -452,6 +456,7 @@ class ListRemove(Write, frozen=True, array_like=True, gc=False, tag=89):
     logged_as: ClassVar[str] = "LREM"
     slow: ClassVar[bool] = True
     grows = False
+    removes = True
 
     key: bytes
     count: int

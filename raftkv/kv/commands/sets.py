@@ -75,6 +75,7 @@ class RemoveMembers(Write, frozen=True, array_like=True, gc=False, tag=111):
 
     logged_as: ClassVar[str] = "SREM"
     grows = False
+    removes = True
 
     key: bytes
     members: tuple[bytes, ...]
@@ -171,6 +172,7 @@ class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=115):
 
     logged_as: ClassVar[str] = "SPOP"
     grows = False
+    pops = True
 
     key: bytes
     count: Annotated[int, Meta(ge=0, le=INT64_MAX)] | None
@@ -403,6 +405,7 @@ class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=121):
 
     logged_as: ClassVar[str] = "SUNIONSTORE/SINTERSTORE/SDIFFSTORE"
     slow: ClassVar[bool] = True
+    replaces = True
 
     operation: Operation
     to: bytes

@@ -77,6 +77,7 @@ class Sort(Write, frozen=True, array_like=True, gc=False, tag=195):
 
     logged_as: ClassVar[str] = "SORT"
     slow: ClassVar[bool] = True
+    replaces = True
 
     key: bytes
     order: Order

@@ -158,6 +158,7 @@ class RemoveMembers(Write, frozen=True, array_like=True, gc=False, tag=132):
 
     logged_as: ClassVar[str] = "ZREM"
     grows = False
+    removes = True
 
     key: bytes
     members: tuple[bytes, ...]
@@ -323,6 +324,7 @@ class PopMembers(Write, frozen=True, array_like=True, gc=False, tag=137):
     """ZPOPMIN, and with `backwards` ZPOPMAX. `count` is -1 if not given."""
 
     grows = False
+    pops = True
 
     key: bytes
     count: _Count
@@ -348,6 +350,7 @@ class PopFromFirst(Write, frozen=True, array_like=True, gc=False, tag=138):
 
     logged_as: ClassVar[str] = "ZMPOP"
     grows = False
+    pops = True
 
     keys: tuple[bytes, ...]
     count: Annotated[int, Meta(ge=1, le=INT64_MAX)]
@@ -576,6 +579,7 @@ class StoreRange(Write, frozen=True, array_like=True, gc=False, tag=143):
     """ZRANGESTORE."""
 
     logged_as: ClassVar[str] = "ZRANGESTORE"
+    replaces = True
 
     key: bytes
     source: GetRange
@@ -592,6 +596,7 @@ class RemoveRange(Write, frozen=True, array_like=True, gc=False, tag=144):
 
     logged_as: ClassVar[str] = "ZREMRANGE"
     grows = False
+    removes = True
 
     key: bytes
     span: Span
@@ -963,6 +968,7 @@ class StoreCombined(Write, frozen=True, array_like=True, gc=False, tag=147):
 
     logged_as: ClassVar[str] = "ZUNIONSTORE/ZINTERSTORE/ZDIFFSTORE"
     slow: ClassVar[bool] = True
+    replaces = True
 
     key: bytes
     combination: Combination

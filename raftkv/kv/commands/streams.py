@@ -216,6 +216,7 @@ class Delete(Write, frozen=True, array_like=True, gc=False, tag=203):
 
     logged_as: ClassVar[str] = "XDEL"
     grows = False
+    removes = True
 
     key: bytes
     entry_ids: tuple[EntryId, ...] | None
@@ -241,6 +242,7 @@ class Trim(Write, frozen=True, array_like=True, gc=False, tag=204):
 
     logged_as: ClassVar[str] = "XTRIM"
     grows = False
+    removes = True
 
     key: bytes
     trimming: Trimming

@@ -297,6 +297,7 @@ class GetAndDelete(Write, frozen=True, array_like=True, gc=False, tag=25):
 
     logged_as: ClassVar[str] = "GETDEL"
     grows = False
+    pops = True
 
     key: bytes
 

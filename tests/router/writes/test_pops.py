@@ -46,7 +46,7 @@ def test_a_pop_delivers_its_element_after_a_stall(pop, database):
 
 
 def test_every_pop_command_is_covered():
-    """A new one must be added to `router.replicated.pops`."""
+    """A new one must set `pops` in its class."""
     names = {name for name in SPECS if "pop" in name or "getdel" in name}
     assert names <= {pop.split()[0].lower() for pop in POPS}
 
