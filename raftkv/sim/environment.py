@@ -36,6 +36,8 @@ class Tuning(Struct, frozen=True, kw_only=True):
     """Duration of a write on a slow disk. On a hung disk a write takes 1 to 4 maximum election timeouts."""
     stalls: float = 0.0
     """The fraction of WAL writes that take `stall_us` even on a healthy disk."""
+    inline_wait_us: int = 0
+    """The loop waits inline for a WAL write that takes at most this long, if no other is queued."""
     work_us: tuple[int, int] = (20, 20_000)
     """Delay until a background job starts, and again until its result is delivered."""
     turn_us: tuple[int, int] = (0, 200)

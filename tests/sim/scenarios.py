@@ -46,6 +46,9 @@ LIBRARIES = replace(
 )
 """Programs that use the client library while nodes fail."""
 
+INLINE_WAITS = replace(SWARM, rates=Rates(kill=700, power=700), tuning=replace(TUNING, inline_wait_us=2_000))
+"""Nodes crash, and wait inline for about half of their WAL writes."""
+
 RESENDS = with_resenders(replace(SWARM, load=replace(SWARM.load, clients=1, pipeline=1, scripts=0.1)), 200, 1 << 20)
 """Producers that time out overload a healthy cluster."""
 

@@ -1,9 +1,9 @@
 """The simulated counterpart of `storage.wal.writer.WalWriter`: the same guarantees, on simulated time.
 
 The writes that are queued when the writer becomes free go into one `Wal.write` after a simulated latency. Their
-durability is reported in order, in a later event. An idle log is sealed. Space for the next segment is reserved in
-advance. A full disk is reported and retried while the writes stay queued. After any other error, nothing more is
-written and only that error is reported.
+durability is reported in order, in a later event, unless `wait_inline` returns it. An idle log is sealed. Space for the
+next segment is reserved in advance. A full disk is reported and retried while the writes stay queued. After any other
+error, nothing more is written and only that error is reported.
 """
 
 from collections import deque
@@ -55,6 +55,10 @@ class SimWalWriter:
         self._retry_due = False
         self._failed: StorageError | None = None
         self._puts = 0
+        self._started: list[_Job] | None = None
+        """The jobs whose latency is passing."""
+        self._unawaited_us: int | None = None
+        """Their latency, if they are one write, nothing is queued after it, and `wait_inline` has not seen it."""
         later(0, self._reserve)
 
     @property
@@ -84,10 +88,24 @@ class SimWalWriter:
     def clear_uncertain_tail(self) -> None:
         self._put(self._wal.clear_uncertain_tail)
 
+    def wait_inline(self, limit_us: int) -> int | None:
+        """Finish the newest write now if it is the only one, and takes at most `limit_us`. No simulated time passes.
+
+        Returns:
+            Its number if it is now durable; `on_persisted` is then not called for it.
+        """
+        latency_us, self._unawaited_us = self._unawaited_us, None
+        if latency_us is None or not 0 < latency_us <= limit_us or self._started is None:
+            return None
+        durable: list[int] = []
+        self._perform(self._started, durable.append)
+        return durable[0] if durable else None
+
     def _put(self, job: _Job) -> None:
         if self._failed is not None:
             raise StorageError(f"the log is not written any more: {self._failed}")
         self._puts += 1
+        self._unawaited_us = None
         self._queue.append(job)
         self._begin()
 
@@ -104,10 +122,18 @@ class SimWalWriter:
             writes.append(write)
             self._queue.popleft()
         jobs: list[_Job] = [*writes] or [self._queue.popleft()]
-        self._later(self._latency_us(), lambda: self._perform(jobs))
+        latency_us = self._latency_us()
+        self._started, self._unawaited_us = jobs, latency_us if len(writes) == 1 and not self._queue else None
+        self._later(latency_us, lambda: self._perform(jobs, self._report_later))
 
-    def _perform(self, jobs: list[_Job]) -> None:
-        """Perform `jobs` on the WAL, all at one instant of simulated time."""
+    def _report_later(self, number: int) -> None:
+        self._later(0, lambda: self._on_persisted(number))
+
+    def _perform(self, jobs: list[_Job], report: Callable[[int], None]) -> None:
+        """Perform `jobs` on the WAL, all at one instant of simulated time, unless `wait_inline` has done that."""
+        if jobs is not self._started:
+            return
+        self._started = None
         writes = [job for job in jobs if isinstance(job, LogWrite)]
         try:
             if writes:
@@ -131,8 +157,7 @@ class SimWalWriter:
             self._waited = False
             self._reserve()
         if writes:
-            number = writes[-1].number
-            self._later(0, lambda: self._on_persisted(number))
+            report(writes[-1].number)
         self._begin()
 
     def _retry(self) -> None:
