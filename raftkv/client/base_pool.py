@@ -132,9 +132,12 @@ class BasePool[Connection: BaseConnection]:
     def _borrow(self, target: Address | None, limited: bool) -> Connection:
         """Take an idle connection or create one. A `limited` one counts towards the pool size."""
         idle, self._idle = self._idle, []  # detach the list, so that a signal handler cannot take the same connection
-        room = not idle or len(self._busy) + len(idle) < self._max_size
-        position = choose_slot([conn.slot for conn in idle], target, room)
-        conn = self._new_connection() if position is None else idle.pop(position)
+        if idle and target in (None, idle[-1].slot.address):  # the usual choice of `choose_slot`
+            conn = idle.pop()
+        else:
+            room = not idle or len(self._busy) + len(idle) < self._max_size
+            position = choose_slot([conn.slot for conn in idle], target, room)
+            conn = self._new_connection() if position is None else idle.pop(position)
         self._idle[:0] = idle
         (self._busy if limited else self._waiting).add(conn)
         return conn

@@ -12,9 +12,11 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from raftkv.kv.replies import Failure
+from raftkv.net.handoff import Handoff, handoffs
 from raftkv.node.router.frontend.stopping import STOPPING
 from raftkv.node.router.overload.limits import SWEEP_MS
 from raftkv.server.client_connection import ClientConnection, ClientConnections
+from raftkv.server.in_process import InProcessConnection
 from raftkv.server.rlimit import REFUSED_AT_ONCE, is_reserved, max_client_connections
 from raftkv.server.settings import Address, Limits
 from raftkv.server.sockets import accept_all, descriptors, is_from_another_machine, keep_alive, own_addresses, ports_of
@@ -38,10 +40,6 @@ _PROTECTED: Final = Failure(
     "(--password-file, password= or a SyncObj's clientPassword=), or --insecure (insecure=True) if the network is trusted",
 )
 _TLS_REQUIRED: Final = b"-ERR this port requires TLS; use raftkvs://, rediss:// or --tls-ca\r\n"
-
-
-class _InProcessConnection(ClientConnection):
-    """A connection from the program that embeds the node, which needs no login."""
 
 
 class _SentinelConnection(ClientConnection):
@@ -155,18 +153,22 @@ class ClientServer(ClientConnections):
             OSError: the node is not accepting clients.
         """
         client_end, server_end = socket.socketpair()
+        handoff = Handoff()
+        if type(client_end).__module__ == "socket":  # with gevent's sockets, a wait must let other greenlets run
+            handoffs[client_end] = handoff
         try:
-            self.adopt(server_end)
+            self.adopt(server_end, handoff)
         except OSError:
             client_end.close()
             raise
         return client_end
 
-    def adopt(self, connection: socket.socket) -> None:
+    def adopt(self, connection: socket.socket, handoff: Handoff | None = None) -> None:
         """Serve `connection` like an in-process one, or close it and raise as `connect` does. Thread-safe."""
         with contextlib.suppress(RuntimeError):  # the loop is closed
             if self._open:
-                self._loop.call_soon_threadsafe(self._adopt, connection, lambda: _InProcessConnection(self))
+                protocol = partial(InProcessConnection, self, handoff or Handoff())
+                self._loop.call_soon_threadsafe(self._adopt, connection, protocol)
                 return
         connection.close()
         raise ConnectionRefusedError("the node is not accepting clients")
@@ -195,7 +197,7 @@ class ClientServer(ClientConnections):
                     self._adopt(connection, listener.protocol)
         keep_alive(client.transport, KEEP_ALIVE_SECONDS)
         super().client_connected(client)
-        if type(client) is _InProcessConnection:
+        if type(client) is InProcessConnection:
             self.on_in_process(client.id)
         elif self.is_protected and client.id and is_from_another_machine(client.transport):
             client.refuse_input(_PROTECTED)
@@ -213,7 +215,7 @@ class ClientServer(ClientConnections):
     def has_room_for(self, client: ClientConnection) -> bool:
         """Also refuse a TCP connection if the process is short of descriptors, for whatever reason."""
         return super().has_room_for(client) and (
-            type(client) is _InProcessConnection or not is_reserved(client.transport)
+            type(client) is InProcessConnection or not is_reserved(client.transport)
         )
 
     def client_lost(self, client: ClientConnection) -> None:
