@@ -1046,6 +1046,26 @@ class Changes(Keyspace, Savepoints):
         if collection.kind == SORTED_SET and (undo := self.bounds.added(name)):
             self._undo.append(undo)
 
+    def try_put_fields(self, collection: Collection, rows: dict[bytes, bytes]) -> bool:
+        """Set and count the element `rows` of a hash in bulk, if none of them costs a step or needs an undo record.
+
+        Otherwise change nothing, and return False. The result is exactly that of reading and putting each row.
+        """
+        if not rows or self.budget.steps or self.cleared or max(map(len, rows)) >> NAME_SHIFT:
+            return False
+        if not rows.keys().isdisjoint(self.rows.keys()):
+            return False
+        new = 0
+        for old in map(self._rows.get, rows):
+            if old is None:
+                new += 1
+            elif len(old) > LONG_BYTES:
+                return False
+        collection.count += new
+        self._pending_keys.new.setdefault(collection.prefix, []).extend(rows)
+        self.rows.update(rows)
+        return True
+
     def drop_elements(self, collection: Collection) -> None:
         """Delete all element rows of `collection`, at a cost that is bounded whatever their number and size."""
         if collection.packed:

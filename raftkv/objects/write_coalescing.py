@@ -14,11 +14,15 @@ Invariants:
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Set
 from contextvars import Context
 from functools import partial
-from typing import Final, NamedTuple
+from time import monotonic
+from typing import Final
+
+from msgspec import Struct
 
 from raftkv.client import AsyncClient
 from raftkv.client.command import Command, Kind
@@ -36,7 +40,7 @@ _MAX_START_SPREAD: Final = 0.1
 """Maximum spread of the start times of the calls in one command, as a fraction of the timeout."""
 
 
-class _Call(NamedTuple):
+class _Call(Struct, gc=False):
     """One pending write. The caller awaits `done`."""
 
     field: bytes
@@ -55,7 +59,7 @@ class WriteCoalescer:
         self.loop = loop
         self._key = key
         self._timeout_s = client._seconds(None)
-        self.clock = loop.time
+        self.clock = monotonic
         """Monotonic clock, in seconds."""
         self._waiting: deque[_Call] = deque()
         self._commands: dict[asyncio.Task[None], list[_Call]] = {}
@@ -74,9 +78,10 @@ class WriteCoalescer:
 
     async def store(self, field: bytes, stored: bytes) -> None:
         """Write one field, merged with other waiting writes."""
-        done = self.loop.create_future()
+        done: asyncio.Future[None] = asyncio.Future(loop=self.loop)
         self._waiting.append(_Call(field, stored, self.clock(), done))
-        self._schedule()
+        if not self._scheduled:
+            self._schedule()
         try:
             await done
         except asyncio.CancelledError:
@@ -115,15 +120,15 @@ class WriteCoalescer:
     def _take_batch(self) -> list[_Call]:
         """Take the calls for the next command. Return none if the first call's field is still in flight."""
         calls: list[_Call] = []
-        size_bytes = 0
-        while self._waiting and len(calls) < _MAX_FIELDS and size_bytes < MAX_BATCH_BYTES:
-            call = self._waiting[0]
-            if call.field in self._fields or (
-                calls and call.began_s > calls[0].began_s + _MAX_START_SPREAD * self._timeout_s
-            ):
+        waiting, fields, size_bytes, latest_s = self._waiting, self._fields, 0, math.inf
+        while waiting and len(calls) < _MAX_FIELDS and size_bytes < MAX_BATCH_BYTES:
+            call = waiting.popleft()
+            if call.field in fields or call.began_s > latest_s:
+                waiting.appendleft(call)
                 break
-            self._waiting.popleft()
             if not call.done.cancelled():
+                if not calls:
+                    latest_s = call.began_s + _MAX_START_SPREAD * self._timeout_s
                 calls.append(call)
                 size_bytes += len(call.field) + len(call.stored)
         return calls
@@ -141,9 +146,10 @@ class WriteCoalescer:
         """Pass the outcome of the finished `command` to its callers, release its `fields` and schedule the next one."""
         self._fields -= fields
         self._orphans.discard(command)
-        error = None if command.cancelled() else command.exception()
+        is_cancelled = command.cancelled()
+        error = None if is_cancelled else command.exception()
         for call in self._commands.pop(command):
-            if command.cancelled():
+            if is_cancelled:
                 call.done.cancel()
             elif call.done.done():
                 continue

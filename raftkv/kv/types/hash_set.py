@@ -224,8 +224,10 @@ def put_fields(changes: Changes, collection: Collection, fields: dict[bytes, byt
     rest = iter(fields.items())
     while _packs(changes, collection) and (field := next(rest, None)) is not None:
         put_named(changes, collection, *field)
-    for row, value in sorted_in_runs((collection.hashed(name), value) for name, value in rest):
-        _put_row(changes, collection, row, value)
+    rows = dict(sorted_in_runs([(collection.hashed(name), value) for name, value in rest]))
+    if changes.has_feeds or not changes.try_put_fields(collection, rows):
+        for row, value in rows.items():
+            _put_row(changes, collection, row, value)
 
 
 def add_members(changes: Changes, collection: Collection, names: Sequence[bytes]) -> None:
