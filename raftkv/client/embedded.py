@@ -1,6 +1,6 @@
 """The interface through which libraries use an embedded node, without importing it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import cached_property
 from typing import Any
 
@@ -46,8 +46,8 @@ class EmbeddedNode:
         raise NotImplementedError
 
     @cached_property
-    def _dict_tables(self) -> dict[bytes, dict[str, Any]]:
-        """By name, how this node's dicts have last reached their cache, so that a new one need not ask again."""
+    def _dict_tables(self) -> dict[Hashable, dict[str, Any]]:
+        """By name and types, how this node's dicts have last reached their cache, so that a new one need not ask."""
         return {}
 
     def _overrides_interface(self) -> bool:

@@ -5,7 +5,8 @@ No thread takes a lock, because a signal handler may interrupt a reader and then
 1. A reader inserts an empty `Cell`, then reads the state, and fills the cell unless a write overlapped the read.
 2. The state machine removes the cells that an entry changes, before any reader can see that entry.
 
-So a cell that is filled late has been removed already, and every filled cell that can be found is current.
+So a cell that is filled late has been removed already, and every filled cell that can be found is current. A reader may
+copy the value of an item's cell into a plain dict, but only while that cell is there, and the copy is removed after it.
 `server.local_reads` decides when the state may be read at all.
 
 What each event removes:
@@ -43,8 +44,11 @@ MAX_FIELDS_BYTES: Final = MAX_BYTES // 4
 
 _CELL_BYTES: Final = 128
 _ARGUMENT_BYTES: Final = 72
-_KEY_BYTES: Final = 640
+_KEY_BYTES: Final = 712
 """The overhead of a cell, of an argument of its request, and of the tables of one key."""
+_COPIES_BYTES: Final = 384
+_COPY_BYTES: Final = 48
+"""The overhead of the plain dict of a hash, and of one value there."""
 _FIELD_BYTES: Final = 80
 """The overhead of a field name in a table."""
 _ROWS_PER_MISS: Final = 16
@@ -58,25 +62,37 @@ class Cell(Struct, gc=False):
     value: Any = ...
 
 
-Cells = dict[Any, Cell]
-
-
-class _Tables:
+class Cells:
     """The cells of one key: `replies` by request, and the `items` of a hash by `item_key(field)`."""
 
-    __slots__ = ("item_key", "items", "replies")
+    __slots__ = ("copies", "item_key", "items", "replies")
 
     def __init__(self) -> None:
-        self.replies: Cells = {}
-        self.items: Cells = {}
+        self.replies: dict[Any, Cell] = {}
+        self.items: dict[Any, Cell] = {}
         self.item_key: Callable[[bytes], Hashable] = bytes
+        self.copies: dict[frozenset[type], dict[Any, Any]] = {}
+        """For each set of types that a reader accepts, the values of the items that have one of them, by item key."""
+
+    def drop_item(self, key: Hashable) -> None:
+        """Remove an item. Its copies may exist without it, while another thread is in `drop_items`."""
+        self.items.pop(key, None)
+        if self.copies:
+            for copies in self.copies.copy().values():
+                copies.pop(key, None)
+
+    def drop_items(self) -> None:
+        """Remove all items."""
+        self.items.clear()
+        for copies in self.copies.copy().values():
+            copies.clear()
 
 
 class Generation:
     """The contents of the cache between two calls of `AnswerCache.clear`. Keys are named by their value rows."""
 
     def __init__(self) -> None:
-        self.tables: dict[bytes, _Tables] = {}
+        self.tables: dict[bytes, Cells] = {}
         self.size_bytes = 0
         self.is_closed = False
         self.successors: list[Generation] = []
@@ -92,15 +108,17 @@ class Generation:
         return cell
 
     def open_item(self, row: bytes, field: bytes, item_key: Callable[[bytes], Hashable]) -> tuple[Cells, Cell]:
-        """Return the table of the hash at `row`, which the caller may keep, and its cell for `field`, empty if new."""
+        """Return the tables of the hash at `row`, which the caller may keep, and the cell for `field`, empty if new."""
         tables = self.tables.get(row) or self._add_tables(row)
         key = item_key(field)
-        tables.item_key = item_key
+        if tables.item_key is not item_key:
+            self._charge(_COPIES_BYTES)
+            tables.item_key = item_key
         cell = tables.items.get(key)
         if cell is None:
-            self._charge(_CELL_BYTES + key.__sizeof__())
+            self._charge(_CELL_BYTES + _COPY_BYTES + key.__sizeof__())
             cell = tables.items[key] = Cell()
-        return tables.items, cell
+        return tables, cell
 
     def fill(self, cell: Cell, answer: bytes | int | None, value: object = ...) -> None:
         """Keep an answer that was read after `cell` had been inserted, unless it is long."""
@@ -122,9 +140,9 @@ class Generation:
             self._charge(size_bytes)
             cell.answer = dict.fromkeys(chain.from_iterable(pages), b"")
 
-    def _add_tables(self, row: bytes) -> _Tables:
+    def _add_tables(self, row: bytes) -> Cells:
         self._charge(_KEY_BYTES + len(row))
-        return self.tables.setdefault(row, _Tables())
+        return self.tables.setdefault(row, Cells())
 
     def _charge(self, size_bytes: int) -> None:
         self.size_bytes += size_bytes  # no call comes between the read and the write, so neither does a thread
@@ -156,7 +174,7 @@ class AnswerCache:
         generation = self._latest()
         generation.is_closed = True
         for tables in generation.tables.copy().values():
-            tables.items.clear()
+            tables.drop_items()
         generation.successors.append(Generation())  # last: until now, entries must still reach the old tables
         self._latest()
 
@@ -171,7 +189,7 @@ class AnswerCache:
         if SWAPS_ROW in rows or SHARDS_ROW in rows or _flushes(changes, space):
             self.clear()
             return
-        edited: dict[bytes, _Tables] = {}
+        edited: dict[bytes, Cells] = {}
         for row in rows.keys() & cached.keys():  # every change of a key rewrites its value row
             tables = cached[row]
             tables.replies.clear()
@@ -179,7 +197,7 @@ class AnswerCache:
             if prefix is not None and prefix == _element_prefix(stored_head(changes.stored, row)):
                 edited[prefix] = tables
             else:
-                tables.items.clear()
+                tables.drop_items()
         if edited:
             _drop_fields(edited, rows)
 
@@ -196,8 +214,8 @@ def _element_prefix(value_row: bytes | None) -> bytes | None:
     return ELEMENTS + value_row[HEADER_BYTES : HEADER_BYTES + NUMBER_BYTES]
 
 
-def _drop_fields(by_prefix: dict[bytes, _Tables], rows: Writes) -> None:
+def _drop_fields(by_prefix: dict[bytes, Cells], rows: Writes) -> None:
     for row in rows:
         tables = by_prefix.get(row[:PREFIX_BYTES])
         if tables is not None:
-            tables.items.pop(tables.item_key(name_of(row)), None)
+            tables.drop_item(tables.item_key(name_of(row)))

@@ -1,7 +1,8 @@
 """How a dict finds its items in the cache of an embedded node (`kv.answer_cache`).
 
 All dicts of one name share a table, whatever their value types. A cell has the stored data, which each read decodes
-into a new copy. If that is a short JSON scalar, which is immutable, the cell has the decoded value too.
+into a new copy. If that is a short JSON scalar, which is immutable, the cell has the decoded value too. The second
+``d[key]`` copies that value into a plain dict, which is shared by the dicts that accept the same scalars.
 """
 
 import re

@@ -3,7 +3,7 @@
 from functools import partial
 
 from raftkv.kv import answer_cache
-from raftkv.kv.answer_cache import Generation
+from raftkv.kv.answer_cache import Cells, Generation
 from raftkv.kv.state_machine import KvMachine
 from raftkv.node.replica.replica import Replica
 from raftkv.objects import dictionary
@@ -30,6 +30,52 @@ def _caught_by_entry(entry, layout=driven.UNPACKED):
 def a_written_field_stays_cached(patch):
     """The element rows of an entry drop nothing."""
     patch.setattr(answer_cache, "_drop_fields", lambda by_prefix, rows: None)
+
+
+@_caught_by_entry("field")
+def the_copy_of_a_written_field_stays(patch):
+    """Only its cell is removed."""
+    patch.setattr(Cells, "drop_item", lambda tables, key: tables.items.pop(key, None))
+
+
+@_caught_by_entry("replacement")
+def the_copies_of_a_replaced_hash_stay(patch):
+    """Only its cells are removed."""
+    patch.setattr(Cells, "drop_items", lambda tables: tables.items.clear())
+
+
+@_caught_by(driven.test_an_entry_may_interrupt_the_clearing_of_the_cache_at_any_line)
+def a_copy_is_dropped_only_with_its_cell(patch):
+    """An entry misses the copies that another thread has yet to clear."""
+    drop_items = Cells.drop_items
+    patch.setattr(Cells, "drop_items", lambda tables: tables.items and drop_items(tables))
+
+
+@_caught_by(driven.test_the_copying_of_a_value_may_be_interrupted_at_any_line, "write")
+def a_value_is_copied_after_its_cell_was_removed(patch):
+    """The reader does not check that the cell is still there."""
+    get_item = dictionary.ReplicatedDict.__getitem__
+
+    def copy_late(items, key):
+        if key in items._cells and key not in items._cell_values:
+            value = items._cells[key].value
+            items._cell_values[key] = value
+            return value
+        return get_item(items, key)
+
+    patch.setattr(dictionary.ReplicatedDict, "__getitem__", copy_late)
+
+
+@_caught_by(driven.test_each_value_type_decodes_for_itself)
+def all_value_types_share_their_copies(patch):
+    """A typed dict returns a scalar that only an untyped one accepts."""
+    keep = dictionary.DictOperations._keep_table
+
+    def keep_shared(items, node, tables):
+        tables.copies[items._scalars] = tables.copies.setdefault(frozenset(), {})
+        keep(items, node, tables)
+
+    patch.setattr(dictionary.DictOperations, "_keep_table", keep_shared)
 
 
 @_caught_by_entry("field", "")

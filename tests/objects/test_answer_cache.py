@@ -2,7 +2,7 @@
 
 import sys
 import tracemalloc
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from decimal import Decimal
 from enum import IntEnum, StrEnum
 from typing import Annotated, Literal
@@ -197,6 +197,45 @@ def test_a_read_may_be_interrupted_at_any_line(interruption):
     assert not all(map(is_interrupted, range(1_000)))
 
 
+@pytest.mark.parametrize("interruption", INTERRUPTIONS)
+def test_the_copying_of_a_value_may_be_interrupted_at_any_line(interruption):
+    """It leaves no copy that is outdated, or that later entries would miss."""
+
+    def is_interrupted(line):
+        node, lines = DrivenNode(f"HSET d a 1 {UNPACKED}"), iter(range(1_000))
+        assert node.items["a"] == 1
+        with at_each_line(lambda: next(lines) == line and INTERRUPTIONS[interruption](node)), suppress(KeyError):
+            node.items["a"]
+        node.compare("a")
+        node.write("HSET d a 3")
+        node.compare("a")
+        return next(lines) > line
+
+    assert not all(map(is_interrupted, range(1_000)))
+
+
+def test_an_entry_may_interrupt_the_clearing_of_the_cache_at_any_line():
+    """The copy of a value outlasts its cell there."""
+
+    def is_interrupted(line):
+        node, lines, seen = DrivenNode(f"HSET d a 1 {UNPACKED}"), iter(range(1_000)), []
+        node.compare("a")
+        with at_each_line(lambda: next(lines) == line and node.write("HSET d a 2") and seen.append(node.items["a"])):
+            node.state.clear_cache()
+        assert 1 not in seen
+        return seen
+
+    assert not all(map(is_interrupted, range(1_000)))
+
+
+def test_a_repeated_read_needs_no_cell():
+    """Views and new dicts of the same value type share the copies."""
+    node = DrivenNode("HSET d a 1")
+    assert [node.items["a"], node.items["a"]] == [1, 1]
+    node.items._cells["a"].value = node.items._cells["a"].answer = None
+    assert [node.items["a"], node.items.within(1)["a"], ReplicatedDict(node, "d")["a"]] == [1, 1, 1]
+
+
 @pytest.mark.long
 def test_an_entry_may_be_interrupted_at_any_line():
     """Once a read has seen any part of it, no cached item is older."""
@@ -222,6 +261,8 @@ def test_keys_are_equal_only_if_their_fields_are():
         field = sought_field(key)
         stored = field and node.driver.read([b"HGET", b"d", field])
         assert (node.items.get(key), key in node.items) == (stored and int(stored), stored is not None)
+        with pytest.raises(KeyError) if stored is None else nullcontext():
+            assert node.items[key] == int(stored)
 
 
 def test_each_value_type_decodes_for_itself():
@@ -249,7 +290,7 @@ def test_each_value_type_decodes_for_itself():
 
     for kind in kinds:
         items, json = ReplicatedDict(node, "d", kind), JsonValues(kind)
-        for key, value in [*enumerate(values)] * 2:
+        for key, value in [*enumerate(values)] * 3:
             assert outcome(items.__getitem__, key) == outcome(items.get, key) == outcome(json.peek, value)
 
 
