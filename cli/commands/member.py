@@ -15,7 +15,6 @@ from raftkv.admin.servers import is_client_port
 from raftkv.admin.shards.choice import group_leader_status, group_status
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import InvalidSettings, Uncertain
-from raftkv.server.settings import Address, check_name
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_table
@@ -196,6 +195,8 @@ def _new_member(text: str) -> str:
     name, equals, address = text.partition("=")
     if not equals:
         raise InvalidSettings(f"invalid new member {text!r}; write it as NAME=HOST:PORT, with its peer address")
+    from raftkv.server.settings import Address, check_name  # slow to import
+
     check_name(name, what="a new member")
     Address.parse(address, what=f"the address of {name}")
     return text
