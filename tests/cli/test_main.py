@@ -36,7 +36,7 @@ def test_the_module_is_the_command(module: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command", ["get", "status", "member"])
+@pytest.mark.parametrize("command", ["get", "status", "health", "member"])
 def test_a_short_command_loads_only_the_client(command: str) -> None:
     """Imports take nearly all of its time."""
     heavy = ["raftkv.kv", "raftkv.server.settings", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop"]

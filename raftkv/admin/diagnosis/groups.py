@@ -2,13 +2,12 @@
 
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final
 
 from raftkv.admin.cluster import Admin
 from raftkv.admin.diagnosis.checks import Finding, backup_problem
-from raftkv.admin.diagnosis.survey import Survey
+from raftkv.admin.diagnosis.survey import Survey, in_threads
 from raftkv.admin.reporter import Hint, Reporter
 from raftkv.admin.shards.groups import FoundGroup, at_group, find_groups
 from raftkv.codec.status import ClusterStatus, ShardStatus
@@ -28,8 +27,8 @@ def survey_groups(
         except RaftkvError as error:
             return str(error).replace(f"group {group.name} is", "it is")
 
-    with ThreadPoolExecutor() as pool:
-        return dict(zip((group.name for group in groups), pool.map(attempt, groups), strict=True))
+    with in_threads(attempt, groups) as surveys:
+        return dict(zip((group.name for group in groups), surveys, strict=True))
 
 
 def shard_findings(groups: list[FoundGroup], reporter: Reporter) -> Iterator[Finding]:
