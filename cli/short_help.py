@@ -16,13 +16,15 @@ _MIN_FOLDED: Final = 3
 
 
 def short_help(ctx: click.Context) -> str:
-    """Return the help of the command of `ctx`, with its rare options folded away."""
+    """Return the help of the command of `ctx`, without its rare options and its epilog, which has the exact rules."""
+    shown = copy.copy(ctx.command)
+    path = ctx.command_path.removeprefix(ctx.find_root().command_path)
+    if shown.epilog and path:
+        shown.epilog = f"`raftkv help{path}` also gives the exact rules."
     rare = [one for one in ctx.command.params if _is_rare(one)]
     if len(rare) < _MIN_FOLDED:
-        return ctx.get_help()
-    shown = copy.copy(ctx.command)
+        return shown.get_help(ctx)
     shown.params = [one for one in shown.params if one not in rare]
-    path = ctx.command_path.removeprefix(ctx.find_root().command_path)
     names = ", ".join(one.opts[0] for one in rare)
     listed = textwrap.indent(textwrap.fill(names, ctx.make_formatter().width - 2, break_on_hyphens=False), "  ")
     return f"{shown.get_help(ctx)}\n\nMore options, which `raftkv help{path}` describes:\n{listed}"

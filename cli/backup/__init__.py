@@ -11,4 +11,5 @@
     rollback    `backup rollback`
     prune       `backup prune`
     options     the options that these commands share
+    details     the exact rules that `raftkv help` prints for them
 """

@@ -29,6 +29,7 @@ from raftkv.errors import BackupError, InvalidSettings
 from raftkv.net.addresses import WILDCARDS
 from raftkv.server.settings import Address
 from raftkv.support.slots import HOME
+from raftkv_cli.backup import details
 from raftkv_cli.backup.export import export
 from raftkv_cli.backup.groups import print_backups
 from raftkv_cli.backup.listing import list_command
@@ -68,12 +69,12 @@ backup.add_command(rollback)
 backup.add_command(prune)
 
 
-@backup.command()
+@backup.command(epilog=details.CREATE)
 @click.argument("destination", metavar="DEST")
 @key_option("Encrypt the backup with the passphrase in this file.")
 @click.option("--no-encryption", is_flag=True, help="Write a plain backup, even if the node has a passphrase.")
-@click.option("--at", type=MomentType(), help="Back up this recent moment instead; see `raftkv history`.")
-@position_option("--before", "Back up the moment just before the write at POSITION.")
+@click.option("--at", type=MomentType(), help="Back up this recent point in time instead; see `raftkv history`.")
+@position_option("--before", "Back up the state just before the write at POSITION.")
 @click.option(
     "--allow-stale",
     is_flag=True,
@@ -161,7 +162,7 @@ def _write_past(place: Callable[[Source], Location], passphrase: bytes | None, i
     return write_backup(place(source), source, parts, passphrase)
 
 
-@backup.command()
+@backup.command(epilog=details.VERIFY)
 @click.argument("source", metavar="SRC")
 @replay_options
 @key_option()
@@ -198,7 +199,7 @@ def verify(source: str, at: Moment | None, log: str | None, backup_key_file: Pat
     _report("verified", location, checked, as_json)
 
 
-@backup.command()
+@backup.command(epilog=details.RESTORE)
 @click.argument("source", metavar="SRC")
 @online_options
 @click.option("--data-dir", type=UserPath(file_okay=False), help="Only fill this new or empty directory.")

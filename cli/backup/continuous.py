@@ -18,7 +18,7 @@ from raftkv_cli.hints import shell_word
 from raftkv_cli.output import print_json, print_line
 from raftkv_cli.progress import progress_bar
 
-_GROUPS_DIFFER: Final = "Each group has its own log, so the groups may reach slightly different moments."
+_GROUPS_DIFFER: Final = "Each group has its own log, so the groups may reach slightly different points in time."
 
 
 def is_continuous(location: Location, names: list[str], at: Moment | None, log: str | None) -> bool:
@@ -103,7 +103,7 @@ def described(replay: Replay) -> str:
     source, plan = replay.source, replay.plan
     group = "" if source.shards is None else f"the group {source.shards.group} of "
     base = "" if plan.base is None else f"the full backup {name_of(plan.base)} and "
-    pieces = f"{len(plan.pieces):,} {'piece' if len(plan.pieces) == 1 else 'pieces'}"
+    pieces = f"{len(plan.pieces):,} {'log segment' if len(plan.pieces) == 1 else 'log segments'}"
     return (
         f"{group}the cluster {source.cluster_name} as of {source.created:%Y-%m-%d %H:%M:%S}.{source.created_ms % 1000:03} "
         f"UTC (entry {plan.place}): {base}{pieces}, {'not encrypted' if replay.log.passphrase is None else 'encrypted'}"

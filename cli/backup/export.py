@@ -45,7 +45,7 @@ def export(
     """Write the keys of the backup at SRC to FILE or standard output.
 
     SRC is one backup, or the location in backup_to. The output is what `raftkv export` would have written at that
-    moment, so it includes keys that have expired since. This needs no cluster, and changes nothing in SRC. The
+    time, so it includes keys that have expired since. This needs no cluster, and changes nothing in SRC. The
     temporary directory needs room for twice the state.
 
     \b
@@ -70,4 +70,4 @@ def export(
 
     count = export_to(file, form, replace, db, without_tasks, take, patterns)
     if patterns and not count:
-        reporter.warn("no key of that moment matches --match")
+        reporter.warn("no key at that point in time matches --match")

@@ -9,6 +9,7 @@ import click
 
 from raftkv.backup.history.moments import localized, shown
 from raftkv.backup.stores.location import Location
+from raftkv_cli.backup import details
 from raftkv_cli.backup.options import key_option, read_passphrase
 from raftkv_cli.config.backup_location import open_location
 from raftkv_cli.config.file import config_option
@@ -20,13 +21,13 @@ if TYPE_CHECKING:
     from raftkv.admin.backup.periods import Period
 
 
-@click.command(name="list")
+@click.command(name="list", epilog=details.LIST)
 @click.argument("source", metavar="SRC")
 @key_option()
 @config_option
 @json_option
 def list_command(source: str, backup_key_file: Path | None, as_json: bool) -> None:
-    """Show which moments the backups at SRC hold.
+    """Show which points in time the backups at SRC can restore.
 
     SRC is the location in backup_to, one backup, or a directory of backups. Each log is listed with its restorable
     periods, gaps and full backups. --at accepts the times and entries, and --log the names.
@@ -65,7 +66,7 @@ def _print_log(log: ListedLog) -> None:
     lines += [("gap" if one in log.gaps else "restorable", _period(one)) for one in sorted(log.periods + log.gaps)]
     lines += [("full backup", f"{backup.name}: {_size(backup)}") for backup in log.backups]
     if log.pieces:
-        lines.append(("pieces", f"{log.pieces:,}, with {log.piece_bytes:,} bytes"))
+        lines.append(("log segments", f"{log.pieces:,}, with {log.piece_bytes:,} bytes"))
     print_line(f"{log.name} ({log.state})")
     for label, text in lines:
         print_line(f"  {label:<12} {text}")

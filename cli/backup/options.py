@@ -25,7 +25,7 @@ def key_option[Function: Callable[..., Any]](
 
 def replay_options[Function: Callable[..., Any]](command: Function) -> Function:
     """Add the options that select a state of a continuous backup."""
-    at = click.option("--at", type=MomentType(), help="A moment of the continuous backup in SRC.  [default: the last]")
+    at = click.option("--at", type=MomentType(), help="A point in time of the backup in SRC.  [default: the last]")
     log = click.option("--log", metavar="NAME", help="Which log, if several clusters or groups have written to SRC.")
     return at(log(command))
 

@@ -5,6 +5,7 @@ from pathlib import Path
 import click
 
 from raftkv.backup.history.moments import localized
+from raftkv_cli.backup import details
 from raftkv_cli.backup.options import confirm, key_option, read_passphrase
 from raftkv_cli.config.backup_location import open_location
 from raftkv_cli.config.file import config_option
@@ -12,7 +13,7 @@ from raftkv_cli.output import print_line
 from raftkv_cli.reporter import TerminalReporter
 
 
-@click.command()
+@click.command(epilog=details.PRUNE)
 @click.argument("source", metavar="SRC")
 @click.option("--log", metavar="NAME", help="Delete only this log, such as one side of a fork.")
 @key_option()

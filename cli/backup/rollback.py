@@ -15,6 +15,7 @@ from raftkv.backup.history.moments import localized, shown
 from raftkv.backup.history.protocol import Moment
 from raftkv.backup.stores.location import LocalDirectory, Location
 from raftkv.errors import BackupError, Uncertain
+from raftkv_cli.backup import details
 from raftkv_cli.backup.options import confirm, key_option, read_passphrase, replay_options
 from raftkv_cli.config.backup_location import open_location
 from raftkv_cli.config.file import config_option
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from raftkv.admin.backup.rollback import Rollback
 
 
-@click.command()
+@click.command(epilog=details.ROLLBACK)
 @click.argument("source", metavar="SRC")
 @replay_options
 @key_option()

@@ -3,12 +3,13 @@
 import click
 
 from raftkv.admin.cluster import Admin
+from raftkv_cli.backup import details
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json
 
 
-@click.command()
+@click.command(epilog=details.WAIT)
 @click.option(
     "--timeout", type=Seconds(0.1, 3600), default=30.0, show_default=True, metavar="SECONDS", help="How long to wait."
 )

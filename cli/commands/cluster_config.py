@@ -105,7 +105,33 @@ def _rows(group: GroupSettings) -> Iterator[ClusterSettingRow]:
         yield ClusterSettingRow(group.report.group, name, shown, source, differing)
 
 
-@click.command("set")
+_MOVING_THE_BACKUP: Final = """\
+A change of backup_to moves the backup. The command needs the cluster secret, and refuses a location with another
+cluster's backups. It records the move in the cluster's log, and then only watches. The leader, or its successor, makes
+a verified backup in the new location, marks the old location, and records the end of the move. No write counts as
+backed up until then, so a location that a restore accepts has every write that was reported as backed up.
+
+If the backup to the new location fails for 10 seconds, the command puts the setting back, and exits with 1. If the
+command was interrupted and the new location fails, `raftkv health` fails until you repair that location or choose
+another. If another command moves the backup meanwhile, the later move wins and marks both earlier locations, and this
+command exits with 3. It also exits with 3 if the old location cannot be marked. The leader then keeps trying, and
+`raftkv backup wait` and `raftkv health` fail. Repair the old location, or repeat the command with --abandon-old.
+
+A stored location grants no access. A path, or a URL other than s3:// and sftp://, must be each node's own backup_to or
+lie below it. The login is not stored: a node uses the login of its own backup_to, if the server is the same.
+
+The old location gets the file `moved`, unless a cluster of the same name also writes there. That file stops the
+cluster's uploads. Nothing there is deleted, and moving back needs no right to delete. To go back to a time before the
+move, restore from the old location with --at and --log. That restore exits with 3, because the restored cluster cannot
+upload there. Then run this command again.
+
+Editing the nodes' own backup_to is not a move. It begins a second backup and leaves the first as it is, because a copy
+of the cluster must be able to do that without stopping the original's uploads. A restore then reads the location that
+you or the nodes' settings name.
+"""
+
+
+@click.command("set", epilog=_MOVING_THE_BACKUP)
 @click.argument("name", metavar="NAME", type=_name_type)
 @click.argument("value")
 @config_option

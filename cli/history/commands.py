@@ -37,6 +37,7 @@ from raftkv.errors import RaftkvError
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.hints import shell_word
+from raftkv_cli.history import details
 from raftkv_cli.history.listing import print_writes
 from raftkv_cli.history.next_steps import print_next_steps, repeat_commands
 from raftkv_cli.history.options import MomentType, moment_from, position_option, selection_options
@@ -45,8 +46,8 @@ from raftkv_cli.output import json_option, print_json, print_line
 from raftkv_cli.shards.option import group_option
 
 
-@click.group(invoke_without_command=True)
-@click.option("--since", type=MomentType(), default="10m", show_default=True, help="List the writes after this moment.")
+@click.group(invoke_without_command=True, epilog=details.HISTORY)
+@click.option("--since", type=MomentType(), default="10m", show_default=True, help="List the writes after this time.")
 @selection_options
 @click.option("--values", is_flag=True, help="Also show the arguments of commands on keys, which hold their values.")
 @group_option("all")
@@ -63,7 +64,7 @@ def history(
 ) -> None:
     """List recent writes, newest last: position, time, database, command and keys.
 
-    A moment is a time (14:32:05, 2026-03-01 14:32 +01:00), an age (10m) or a position (1042.3). A time without a zone
+    MOMENT is a time (14:32:05, 2026-03-01 14:32 +01:00), an age (10m) or a position (1042.3). A time without a zone
     is local. The commands of a transaction or script share a position. With --json, each write is one line.
     Each group of a sharded cluster has its own list and its own positions.
     """
@@ -80,7 +81,7 @@ def _given_options() -> bool:
     return any(context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE for name in context.params)
 
 
-@history.command()
+@history.command(epilog=details.PURGE)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @server_option
 @json_option
@@ -88,7 +89,7 @@ def purge(yes: bool, admin: Admin, as_json: bool) -> None:
     """Delete the history of every node, and the deleted data in it.
 
     It also drops the changes that are kept for watches, the replies that are kept for retries, and the past calls of
-    machines. No earlier moment can be rebuilt afterwards. Backups are not affected, and a continuous backup holds every
+    machines. No earlier state can be rebuilt afterwards. Backups are not affected, and a continuous backup holds every
     value that was written. The exit code is 1 if a node was not purged, or past values are left.
     """
     status = admin.status()
@@ -112,9 +113,9 @@ def purge(yes: bool, admin: Admin, as_json: bool) -> None:
     sys.exit(1 if result.failed or result.left else 0)
 
 
-@click.command()
+@click.command(epilog=details.REWIND)
 @position_option("--undo", "Reverse the write at POSITION, and leave alone what has been written since.")
-@click.option("--to", type=MomentType(), help="Go back to this moment: a time, an age or a position.")
+@click.option("--to", type=MomentType(), help="Go back to this point: a time, an age or a position.")
 @position_option("--before", "Go back to just before the write at POSITION.")
 @selection_options
 @click.option("--delete-new", is_flag=True, help="Also delete the selected keys and elements that did not exist then.")
@@ -150,9 +151,9 @@ def rewind(
     admin: Admin,
     as_json: bool,
 ) -> None:
-    """Undo one write, or put keys and files back as they were at a recent moment.
+    """Undo one write, or put keys and files back as they were at a recent point in time.
 
-    See `raftkv history` for moments and positions. Keys and elements that were added later stay, and so do those that
+    See `raftkv history` for times and positions. Keys and elements that were added later stay, and so do those that
     change during the rewind. The exit code is 4 if anything selected is not back. The old values are written as any
     client writes, so a rewind can be undone. Complete an interrupted one with --resume. Leases, locks, the registry,
     tasks, users and the journals of machines do not go back.
@@ -160,7 +161,7 @@ def rewind(
     moment, selection = moment_from(to, before), select_keys(admin.servers, map(os.fsencode, patterns), db)
     if resume is not None:
         if moment or undo or patterns or db is not None or delete_new or replace or group:
-            raise click.UsageError("the file of --resume already has the moment and the keys; give only --yes")
+            raise click.UsageError("the file of --resume already has the time and the keys; give only --yes")
         source: Path | PlanRewind = resume
     elif other_cluster:
         raise click.UsageError("--other-cluster needs --resume FILE")

@@ -35,7 +35,7 @@ def print_next_steps(
         return
     if report.found.replace:
         print_line("--replace also deletes what is written to these keys until they are back")
-    print_line("nothing was changed; to repeat with --yes for the same moment, run:")
+    print_line("nothing was changed; to repeat with --yes for the same point in time, run:")
     for command in commands:
         print_line(f"  {command}")
 

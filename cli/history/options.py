@@ -39,7 +39,7 @@ def position_option[Function: Callable[..., Any]](name: str, help: str) -> Calla
 def moment_from(at: Moment | None, before: Place | None) -> Moment | None:
     """Return the moment `at`, or the one that --before names."""
     if at is not None and before is not None:
-        raise click.UsageError("give either a moment or --before POSITION, not both")
+        raise click.UsageError("give either a point in time or --before POSITION, not both")
     return at if before is None else before.before()
 
 

@@ -3,4 +3,5 @@
 - `command`: the options of `raftkv recover`.
 - `online`: shows what `raftkv.admin.recovery` has found, asks, and prints the result.
 - `offline`: recovers the data directory of one stopped node.
+- `details`: the exact rules that `raftkv help recover` prints.
 """

@@ -9,11 +9,12 @@ from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.output import json_option
+from raftkv_cli.recovery import details
 from raftkv_cli.recovery.offline import recover_directory
 from raftkv_cli.recovery.online import ONLINE_ONLY, cancel_online, online_options, refuse_options, run_online
 
 
-@click.command()
+@click.command(epilog=details.RECOVER)
 @config_option
 @online_options
 @click.option("--show", is_flag=True, help="Only show what would be used, and change nothing.")

@@ -36,7 +36,7 @@ def commands(command=main, path="raftkv"):
 def _description(command):
     lines = []
     text = inspect.cleandoc(command.help or "").partition("\f")[0]
-    for paragraph in filter(None, [*text.split("\n\n"), command.epilog]):
+    for paragraph in filter(None, [*text.split("\n\n"), *(command.epilog or "").split("\n\n")]):
         first, _, rest = paragraph.strip("\n").partition("\n")
         if first.strip() in ("\b", r"\b"):  # click's mark for preformatted text
             lines += ["```text", textwrap.dedent(rest), "```", ""]

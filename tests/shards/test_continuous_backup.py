@@ -37,7 +37,7 @@ def test_all_groups_are_restored_to_their_last_writes(make_sharded, tmp_path):
     assert document(None, "backup", "verify", backups, "--at", before_split)["source"]["node"] == "n1"
     run(None, "backup", "restore", backups, "--at", before_split, "--data-dir", tmp_path / "early", *place[2:])
     advice = run(None, "backup", "restore", backups, *place, code=1)
-    assert "different moments" in advice
+    assert "different points in time" in advice
     servers = ",".join(restore(cluster, backups, "--log", log) for log in re.findall(r"--log (\S+)", advice))
     run(servers, "shard", "resume", "--yes")
     assert exported(servers) == before

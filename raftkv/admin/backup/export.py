@@ -47,7 +47,7 @@ class BackupCopy:
             backups = [Backup(place, passphrase) for place in groups or [location]]
             if at is not None or log is not None:
                 raise BackupError(
-                    f"{location} holds a single moment; omit --at and --log, or give the nodes' backup_to"
+                    f"{location} holds a single point in time; omit --at and --log, or give the nodes' backup_to"
                 )
             for backup in backups:
                 self._add(backup)

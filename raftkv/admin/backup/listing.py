@@ -201,7 +201,7 @@ def _newest(catalog: Catalog, log: Log, listing: Listing) -> Newest:
         if has_gap_at_end:
             raise BackupError(f"{log.location} ends with a gap; give --key-file to see why") from error
         listing.warnings.append(
-            "without --key-file, the times of encrypted pieces are wrong if the clocks were ever set"
+            "without --key-file, the times of encrypted log segments are wrong if the clocks were ever set"
         )
         return Newest(log.name, end.index, end.time_ms)
     replay.check_none_newer(end.time_ms)

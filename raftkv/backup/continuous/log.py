@@ -61,7 +61,7 @@ def download(log: Location, piece: Piece) -> bytes:
             with directory.read(str(piece)) as file:
                 return read_framed(file)
         except FileNotFoundError:
-            raise DamagedPiece(f"the piece {directory}/{piece} is missing") from None
+            raise DamagedPiece(f"the log segment {directory}/{piece} is missing") from None
 
 
 def _pieces_among(names: Iterable[str]) -> list[Piece]:
@@ -185,7 +185,9 @@ class Log:
             return self._codec.decode(piece, data)
         except BackupError as error:
             self._torn[piece] = isinstance(error, TornPiece)
-            raise type(error)(f"cannot use the piece {directory_of(piece, self.location)}/{piece}: {error}") from error
+            raise type(error)(
+                f"cannot use the log segment {directory_of(piece, self.location)}/{piece}: {error}"
+            ) from error
 
     def read_header(self) -> Header | None:
         """Return the header, or None if it is missing or damaged."""

@@ -67,7 +67,7 @@ def follow_parents(log: Log, tip: Piece, place: Place) -> Plan:
         if piece.parent == ROOT:
             raise Break(_gap_before(piece, log), piece.after)
         if (parent := _parent_of(piece, older)) is None:
-            raise Break(f"the piece that ends at entry {piece.after} is missing from {log.location}", piece.after)
+            raise Break(f"the log segment that ends at entry {piece.after} is missing from {log.location}", piece.after)
         pieces.append(parent)
 
 
@@ -128,7 +128,7 @@ def plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
     if tip is not None and (base is None or _order_of(base, offset_ms) < tip.order):
         return follow_parents(log, tip, Place(tip.last))
     if base is None:
-        raise Break(f"{log.location} has neither a complete piece nor a full backup", 0)
+        raise Break(f"{log.location} has neither a complete log segment nor a full backup", 0)
     return _only(base) if tip is None else _plan_after(log, tip, base, reached[0] - tip.clock_ms, warn)
 
 
@@ -146,7 +146,7 @@ def _check_skipped(
         if piece.after > reached[1]:
             if piece.parent == ROOT:
                 raise Break(_gap_before(piece, log), reached[1])
-            raise Break(f"{error}, and the piece before it is missing or damaged", reached[1])
+            raise Break(f"{error}, and the log segment before it is missing or damaged", reached[1])
         warn(f"{error}. Its upload was probably interrupted, so the log ends before it")
 
 
@@ -254,7 +254,7 @@ def _advice(log: Log, limit: int) -> str:
         except OtherKey:
             break
         else:
-            return f"To restore the last moment before that, give --at {index}"
+            return f"To restore the last state before that, give --at {index}"
     if log.bases:
         first = min(log.bases, key=lambda base: base.created_ms)
         return f"The oldest full backup is from {shown(first.created_ms, UTC)}; to restore it, give --at {first.index}"

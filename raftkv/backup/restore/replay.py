@@ -126,7 +126,7 @@ class Replay:
                         if machine.applied_index < record.index <= place.index:
                             apply_up_to(machine, record, place)
                 except (DamagedPiece, Corrupt, InvariantBroken) as error:
-                    advice = f". To restore the last moment before that, give --at {checked}" if checked else ""
+                    advice = f". To restore the last state before that, give --at {checked}" if checked else ""
                     raise BackupError(f"{error}{advice}") from error
                 except UnknownFormat as error:
                     raise BackupError(str(error)) from error

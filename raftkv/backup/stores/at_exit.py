@@ -5,6 +5,10 @@ That affects SFTP and every asynchronous file system. Nothing here imports a lib
 
 The environment and fsspec's options belong to the whole program, which may have changed them: for the node's store, as
 with renewed keys, or for another store. So a node that has uploaded takes changed settings only if they show its files.
+
+Otherwise the child takes the settings of the last upload. Before the first upload, it takes the current settings,
+unless only those of the start reach the bucket. After such a change, the exit waits for up to 30 seconds while the
+upload progresses, and then logs `backup_log_incomplete`. `restore_if_empty` lifts that limit.
 """
 
 import json

@@ -1,4 +1,7 @@
-"""Reads and writes S3 objects sequentially. A download takes one request, and so does an upload of up to one part."""
+"""Reads and writes S3 objects sequentially. A download takes one request, and so does an upload of up to one part.
+
+A broken download continues where it stopped. A larger upload has at most 10,000 equal parts, of 16 MiB by default.
+"""
 
 from io import BytesIO
 from typing import Any, Final, Self

@@ -3,6 +3,15 @@
 s3fs supplies the credentials, the configuration and the event loop. Its own read timeout begins only once a request has
 been sent, so it does not end an upload that the store has stopped reading. botocore retries within each attempt,
 but how often depends on its version.
+
+A request is retried for 30 seconds after HTTP 408, 429, 500, 502, 503 or 504, a code such as SlowDown or
+RequestTimeout, or a refused or broken connection. A connection is retried for only 2 seconds if no request has
+succeeded yet, because the endpoint may be wrong. Deletions, and reads of older backups' manifests, also get only 2
+seconds. A wrong key, a denied request, a missing bucket and an archived file are not retried.
+
+With a current aiobotocore, a request is also repeated if the store stays silent for 15 seconds after it was sent, or
+for 55 seconds after an upload of 256 KiB or more. If a store accepts requests and never answers, a command therefore
+warns after about 45 seconds, and ends after about 135.
 """
 
 import asyncio

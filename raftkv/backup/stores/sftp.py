@@ -1,6 +1,12 @@
 """Connects to an SFTP server: it checks the host key, and limits each wait for the server.
 
 Importing this module needs the extra `sftp`. Options from fsspec's configuration, such as `key_filename`, apply.
+
+The login offers the keys first, and then the password. If the server hangs up after refusing a key, the login
+reconnects and continues with the next key. Like OpenSSH, it also accepts a host key from known_hosts2, or from a line
+without the port. A chained URL such as ``simplecache::sftp://`` is refused.
+
+A command or a restore uses one connection. A running node uses up to three, and closes them when it stops.
 """
 
 import socket

@@ -1,4 +1,10 @@
-"""The limits that transfers have in every kind of store."""
+"""The limits that transfers have in every kind of store.
+
+A request to S3 or SFTP fails after 60 seconds without progress, so a slow link may take as long as it needs. A `raftkv
+backup` command stops retrying once the store has failed for 30 seconds in a row, and prints the reason once a read has
+failed for 3 seconds. A continuous backup logs a failure after 2 seconds, and retries for as long as the node runs. A
+start with `restore_if_empty` that reaches its timeout first raises `Unavailable`, with the store's last error.
+"""
 
 from collections.abc import Callable
 from typing import BinaryIO, Final, NamedTuple

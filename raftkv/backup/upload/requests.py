@@ -264,7 +264,7 @@ class Audit(Struct, frozen=True, tag=True):
         log = session.catalog().log(session.log.name)
         log.bases = [base for base in log.bases if name_of(base) not in self.unverified]
         if self.tip not in log.newest_first(self.tip.clock_ms):
-            return Findings(f"the piece {self.tip} is missing from {log.location}")
+            return Findings(f"the log segment {self.tip} is missing from {log.location}")
         try:
             base, pieces, _ = follow_parents(log, self.tip, Place(self.tip.last))
         except (Break, OtherKey) as error:
