@@ -108,7 +108,7 @@ def check_undo(seed, directory, patch):
         wrong = [writes.draw(0.7) for _ in range(25)] + [f"PEXPIREAT {chance.choice(KEYS)} {FAR}"]
         position = mistake(node, "FLUSHALL" if seed % 2 else ";".join(wrong))
         later = writes.send([spared, node], chance.choice([20, 60]), removals=0.5)
-        # The log cannot tell an undo's pushes from equal ones of the application; see docs/reference/rewind.md.
+        # The log cannot tell an undo's pushes from equal ones of the application; see `raftkv help rewind`.
         refilled = {
             key
             for key, old in lists.items()

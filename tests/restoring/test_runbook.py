@@ -50,7 +50,7 @@ def bad_release(backups, tmp_path, monkeypatch):
 
 def test_one_dict_goes_back_into_a_running_program(backups, monkeypatch):
     before = files_in(backups)
-    assert '"key":"prices"' in follow("Find the last good moment")
+    assert '"key":"prices"' in follow("Find the last good point in time")
     assert files_in(backups) == before
     with program(backups) as node:
         monkeypatch.setenv("RAFTKV_SERVER", address(node))

@@ -35,14 +35,10 @@ def _with_passphrase(day, passphrase):
 
 
 @runbook("backup.md", "Restore")
-def restore(day, page, replacements=(), only_prepares=False):
-    """With `only_prepares`, take the steps that "Restore a manual backup" names."""
+def restore(day, page, replacements=()):
     page.replacements = dict(replacements)
-    page.step("Verify the source").run()
+    page.step("Verify the backup").run()
     page.step("move the data").run_on(machine for machine in day.machines if machine.has_data)
-    if only_prepares:
-        page.leave()
-        return
     start = page.step("Start every node")
     set_up_lost_machines(day)
     start.run_on(day.machines)
@@ -66,8 +62,10 @@ def restore_moment(day, location, moment, passphrase):
 def restore_manually(day, page, source, passphrase):
     n1, *others = day.shuffled()
     page.replacements = examples(n1=n1) | _with_passphrase(day, passphrase) | {"/backups/monday": source}
-    page.step("Take steps 1 and 2 of Restore")
-    restore(day, page.replacements | {"s3://backups/raftkv": source}, only_prepares=True)
+    page.step("Verify the backup").run()
+    page.step("move the data").run_on(machine for machine in day.machines if machine.has_data)
+    page.step("Set up a new machine")
+    set_up_lost_machines(day)
     page.step("restore it there").run(n1)
     page.step("lacks n1's address")
     for machine in others:

@@ -10,16 +10,12 @@ from tests.game_day.runbooks.deploy import set_up_lost_machines
 
 
 @runbook("recovery.md", "A node that has lost its data")
-def replace_node(day, page, n3, only_starts=False):
-    """With `only_starts`, take the steps that the recovery of a majority names."""
+def replace_node(day, page, n3):
     page.replacements = examples(n3=n3)
     page.step("If the machine is lost too")
     set_up_lost_machines(day)
     page.step("If n3 has damaged data left").run_on([n3] if n3.has_data else [])
     page.step("start the node").run(n3)
-    if only_starts:
-        page.leave()
-        return
     page.step("Admit the node").run()
     page.step("Check the cluster")
     check_the_cluster(day)
@@ -27,9 +23,12 @@ def replace_node(day, page, n3, only_starts=False):
 
 @runbook("recovery.md", "Recovering from the loss of a majority")
 def recover(day, page, lost):
-    page.step("Take steps 1 to 3 above")
-    for machine in lost:
-        replace_node(day, machine, only_starts=True)
+    page.step("Set up a new machine")
+    set_up_lost_machines(day)
+    page.step("has damaged data left").run_on(machine for machine in lost if machine.has_data)
+    page.step("Start every node that is not running").run_on(
+        machine for machine in day.machines if not machine.is_running
+    )
     page.step("takes the newest data").run(replacing=CONFIRMED)
     page.step("after a restore")
     after_restore(day)
@@ -42,10 +41,10 @@ def put_back_copy(day, page, n3, copy):
     shutil.rmtree(n3.data)
     copy.rename(n3.data)
     page.step("always set restored").run(n3)
-    page.step("Wait until the node counts")
+    page.step("Wait until the node's vote counts")
     n3.wait_until_ready_or_stopped()
     until(f"{n3.name} to count or to stop", lambda: not n3.is_running or day.counts(n3))
-    page.step("If it waits for a voter that is lost for good")
+    page.step("If n3 waits for a voter that is lost for good")
     page.step("Put back the original settings").run()
     if not n3.is_running:
         replace_node(day, n3)
