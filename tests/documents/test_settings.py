@@ -17,6 +17,7 @@ EXAMPLES_WITHOUT_A_DEFAULT = {
     "advertise_client",
     "advertise_peer",
     "join",
+    "voters",
     "trust_copy",
     "user",
     "password_file",

@@ -268,21 +268,23 @@ class _Recommended(_Simulated):
 class _KeptVoters(_Recommended):
     """The nodes have the setting `voters`, from their first start or from a later one."""
 
+    LENGTHS = range(2, 4)
+
     def _setup(self):
         return [*super()._setup(), *self._maybe(0.5, "keep 3")]
 
     def _opening(self):
         return ["keep 3"]
 
-    def _choose_moves(self):
-        return [*super()._choose_moves(), self._deploy, self._deploy]
+    def _sequels(self):
+        return {self._deploy: 0.7, self._second_fault: 0.2}
 
     def _deploy(self):
         """A platform starts a node under a new name, and stops an old one. It does not always wait between the two."""
         rng = self._rng
         while len(self._used) < 4:
             yield from self._grow("join")
-        new, *olds = rng.sample(self._used, len(self._used))
+        new, *olds = rng.sample(self._used, 4)
         yield "repair"
         for old in olds:
             yield from [f"rename {new}", f"start {new}", *self._maybe(0.8, "settle"), "write", *self._stop([old])]
