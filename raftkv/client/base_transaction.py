@@ -14,7 +14,7 @@ from raftkv.client.item_queues import Contender
 from raftkv.client.operation import operation, result_of
 from raftkv.client.pipeline import AtomicQueue, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.transaction import Attempt, TransactionFlow
-from raftkv.errors import RaftkvError, Unavailable, WatchFailed
+from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, WatchFailed
 
 
 class _NoLock(nullcontext[None]):
@@ -53,6 +53,12 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         self.results: list[Any] = []
         """The result of each queued command, available after the block. It is empty if objects took part."""
 
+    def run(self, command: AnyCommand) -> Any:
+        """Queue `command` and return self. Raises `InvalidRequest` outside the block, where nothing would send it."""
+        if self._active is None:
+            raise InvalidRequest(f"the transaction has ended or has not begun; queue {command.name} inside its block")
+        return super().run(command)
+
     async def _begin(self) -> None:
         """Enter the block."""
         client = self._client
@@ -61,7 +67,7 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
             self._pool.core, None, self._watch, self._timeout_s, client._view, self._end_s, client._follows
         )
         self._participant = None
-        self._left = self._has_begun = False
+        self._has_begun = False
         self._is_open = True
         try:
             if self._watch:
@@ -101,7 +107,7 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
             raise
 
     def _leave(self) -> None:
-        self._active, self._left = None, True
+        self._active = None
         # If the lock is held, the exit was cancelled during a read, and the reading task returns the connection.
         if not self._lock.locked():
             self._give_back()

@@ -100,6 +100,35 @@ def test_a_task_is_enqueued_with_its_transaction(tasks, cluster):
         task.options(transaction=transaction).enqueue("too late")
 
 
+def test_a_write_that_nothing_would_send_is_refused(cluster, tasks):
+    client, task = cluster.client, tasks.task(resize)
+
+    async def in_asyncio():
+        async with raftkv.connect_async(cluster.url) as other, other.pipeline() as pipeline:
+            pipeline.set("unsent", 1)
+
+    with pytest.raises(raftkv.InvalidRequest, match="execute"), client.pipeline() as pipeline:
+        task.options(transaction=pipeline).enqueue("a")
+    with pytest.raises(raftkv.InvalidRequest, match="execute"):
+        asyncio.run(in_asyncio())
+    with pytest.raises(raftkv.InvalidRequest, match="has not begun"):
+        client.transaction().set("unsent", 1)
+    with pytest.raises(raftkv.InvalidRequest):
+        raftkv.ReplicatedDict(client, "unsent").using(client.pipeline())
+    with pytest.raises(raftkv.InvalidSettings):
+        raftkv.Lock(client.pipeline(), "unsent")
+
+
+def test_a_pipeline_may_discard_reads_and_the_writes_of_a_failed_block(cluster):
+    with cluster.client.pipeline() as pipeline:
+        pipeline.set("unsent", 1).take()
+        pipeline.get("unsent")
+    with pytest.raises(KeyError), pipeline:
+        pipeline.set("unsent", 1)
+        raise KeyError
+    assert (pipeline.execute(), cluster.client.exists("unsent")) == ([], 0)
+
+
 def test_a_search_for_a_state_that_no_task_has_ends_early(tasks, monkeypatch):
     monkeypatch.setattr("raftkv.kv.commands.tasks.MAX_PAGE", 2)
     task = tasks.task(resize)
