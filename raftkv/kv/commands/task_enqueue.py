@@ -1,4 +1,4 @@
-"""RAFTKV.TASK.ENQUEUE, which replies 1, or 0 if the id is in use or the CRON time was fired.
+"""RAFTKV.TASK.ENQUEUE, which replies 1, or 0 if the id is in use or the CRON time was fired; and the limits of its tasks.
 
 ::
 
@@ -9,6 +9,10 @@
         LIMIT n [KEY key] [SCOPE queue]   it starts only while fewer than n tasks with that key, or name, run in that
                                   scope, which is its own queue by default
         PER ms                    with LIMIT: count the attempts that were claimed in this period instead
+        ADJUSTABLE                with LIMIT: the limit and the period that are declared for its name replace its own
+        READER user               with AFTER: NOPERM unless that user may read the parents' queues; the node adds it
+    RAFTKV.TASK.LIMITS scope name limit per_ms [name limit per_ms ...]
+        declares limits; 0 is none. Replies 1 if it must be repeated to reach all waiting tasks, else 0
 """
 
 from collections.abc import Sequence
@@ -16,6 +20,8 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import DecodeError, Meta, json, structs
 
+from raftkv.kv.acl import users
+from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.command import Write
 from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.local_wait import bounded, number, options
@@ -24,7 +30,7 @@ from raftkv.kv.coordination import task_limits, task_records, tasks
 from raftkv.kv.coordination.task_dependencies import MAX_PARENTS
 from raftkv.kv.coordination.task_records import Duration, Name, Options
 from raftkv.kv.key_access import READ, KeyQuery, Keys, every_key
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.keyspace import ROW_STEPS, Changes
 from raftkv.kv.replies import CommandError, Reply, fail
 
 FAMILY: Final = Family(COORDINATION)
@@ -91,6 +97,53 @@ class EnqueueConditionalTask(EnqueueLimitedTask, frozen=True, array_like=True, g
         return tasks.Conditions(self.delay_ms, self.at_ms, self.limit(), self.per_ms, self.after, self.even_if_failed)
 
 
+class EnqueueCheckedTask(EnqueueConditionalTask, frozen=True, array_like=True, gc=False, tag=912):
+    """RAFTKV.TASK.ENQUEUE with ADJUSTABLE or READER."""
+
+    since_version: ClassVar[int] = 10
+
+    is_adjustable: bool = False
+    reader: bytes | None = None
+
+    def apply(self, changes: Changes) -> Reply:
+        if self.reader is not None:
+            _check_parents(changes, self.reader, self.after)
+        return super().apply(changes)
+
+    def conditions(self) -> tasks.Conditions:
+        return super().conditions()._replace(is_adjustable=self.is_adjustable)
+
+
+def _check_parents(changes: Changes, reader: bytes, parent_ids: Sequence[bytes]) -> None:
+    """Fail the command unless the user `reader` may read the queue of each parent that exists."""
+    user = users.find(changes, reader)
+    readable = [key for each in (user.selectors if user else ()) for key, access in each.keys if access & READ]
+    changes.budget.work(ROW_STEPS * len(parent_ids))
+    parents = (task_records.find(changes, parent_id) for parent_id in parent_ids)
+    for queue in dict.fromkeys(parent.options.queue for parent in parents if parent is not None):
+        changes.budget.work(sum(map(len, readable)))
+        if not any(Pattern(each).matches(queue) for each in readable):
+            fail("this user has no permissions to access one of the keys used as arguments", "NOPERM")
+
+
+class DeclareLimits(Write, frozen=True, array_like=True, gc=False, tag=913):
+    """RAFTKV.TASK.LIMITS. Each of `limits` is a task name, its limit and its period."""
+
+    since_version: ClassVar[int] = 10
+    grows = False
+
+    scope: Name
+    limits: tuple[tuple[Name, Annotated[int, Meta(ge=0, le=task_limits.MAX_LIMIT)], Duration], ...]
+
+    def apply(self, changes: Changes) -> Reply:
+        changes.budget.step(ROW_STEPS * len(self.limits))
+        limits = {name: task_limits.Declared(most, per_ms) for name, most, per_ms in self.limits}
+        return int(tasks.declare_limits(changes, self.scope, limits))
+
+    def named_keys(self, access: int) -> list[Keys]:
+        return [Keys(self.scope, access)]
+
+
 _NUMBERS: Final = {
     b"PRIORITY": ("priority", -task_records.MAX_PRIORITY, task_records.MAX_PRIORITY),
     b"RETRIES": ("retries", 0, task_records.MAX_RETRIES),
@@ -101,8 +154,8 @@ _NUMBERS: Final = {
 
 
 def _parse_options(args: Sequence[bytes]) -> dict[bytes, bytes]:
-    valued = (*_NUMBERS, b"DELAY", b"AT", b"AFTER", b"CRON", b"LIMIT", b"KEY", b"SCOPE", b"PER")
-    given = options(args, flags=(b"MISSED", b"EVENIFFAILED"), valued=valued)
+    valued = (*_NUMBERS, b"DELAY", b"AT", b"AFTER", b"CRON", b"LIMIT", b"KEY", b"SCOPE", b"PER", b"READER")
+    given = options(args, flags=(b"MISSED", b"EVENIFFAILED", b"ADJUSTABLE"), valued=valued)
     if b"AT" in given and b"DELAY" in given:
         fail("AT and DELAY exclude each other")
     if (b"CRON" in given and b"AT" not in given) or (b"MISSED" in given and b"CRON" not in given):
@@ -113,6 +166,8 @@ def _parse_options(args: Sequence[bytes]) -> dict[bytes, bytes]:
         fail("AFTER excludes AT and DELAY")
     if (b"PER" in given and b"LIMIT" not in given) or (b"EVENIFFAILED" in given and b"AFTER" not in given):
         fail("PER needs LIMIT, and EVENIFFAILED needs AFTER")
+    if (b"ADJUSTABLE" in given and b"LIMIT" not in given) or (b"READER" in given and b"AFTER" not in given):
+        fail("ADJUSTABLE needs LIMIT, and READER needs AFTER")
     return given
 
 
@@ -148,20 +203,36 @@ def _parse_enqueue(args: Sequence[bytes]) -> EnqueueTask:
         key=parse_name(given[b"KEY"], "the key") if b"KEY" in given else None,
         scope=parse_name(given[b"SCOPE"], "the scope") if b"SCOPE" in given else None,
     )
-    if b"PER" not in given and b"AFTER" not in given:
+    if given.keys().isdisjoint((b"PER", b"AFTER", b"ADJUSTABLE")):
         return command
-    return EnqueueConditionalTask(
+    command = EnqueueConditionalTask(
         **structs.asdict(command),
         per_ms=number(given[b"PER"], "PER", 1, task_records.MAX_DURATION_MS) if b"PER" in given else 0,
         after=_parse_ids(given.get(b"AFTER", b"[]")),
         even_if_failed=b"EVENIFFAILED" in given,
     )
+    if b"ADJUSTABLE" not in given and b"READER" not in given:
+        return command
+    return EnqueueCheckedTask(
+        **structs.asdict(command), is_adjustable=b"ADJUSTABLE" in given, reader=given.get(b"READER")
+    )
+
+
+def with_reader(request: Sequence[bytes], user: bytes) -> Sequence[bytes]:
+    """Return `request`, with READER if it enqueues a task with parents. Repeating this changes nothing."""
+    if request[0].lower() != b"raftkv.task.enqueue":
+        return request
+    try:
+        given = _parse_options(request[5:])
+    except CommandError:  # such a request is never executed
+        return request
+    return (*request, b"READER", user) if b"AFTER" in given and given.get(b"READER") != user else request
 
 
 def _queues(query: KeyQuery) -> list[Keys]:
     """Find the task's queue, its limit's scope, and the queues of its parents.
 
-    A parent that the node does not know needs no permission, because the same commit or pipeline may be enqueueing it.
+    The same commit or pipeline may be enqueueing a parent that the node does not know, so that is left to READER.
     """
     try:
         command = _parse_enqueue(query.request)
@@ -184,4 +255,23 @@ FAMILY.declare(
     "Add a task to a queue",
     key_flags="RW update",
     find_keys=_queues,
+)
+
+
+def _parse_limits(args: Sequence[bytes]) -> DeclareLimits:
+    if len(args) % 3 != 2:
+        fail("each declaration is a task name, a limit and a period")
+    limits = (
+        (
+            parse_name(name, "the task name"),
+            number(most, "the limit", 0, task_limits.MAX_LIMIT),
+            number(per_ms, "the period", 0, task_records.MAX_DURATION_MS),
+        )
+        for name, most, per_ms in zip(args[2::3], args[3::3], args[4::3], strict=True)
+    )
+    return DeclareLimits(parse_name(args[1], "the scope"), tuple(limits))
+
+
+FAMILY.declare(
+    "raftkv.task.limits", -5, "write", _parse_limits, "Set the limits of adjustable tasks", key_flags="RW update"
 )

@@ -192,12 +192,13 @@ def _watches(args: Sequence[bytes]) -> tuple[tuple[bytes, int], ...]:
     return tuple(watches)
 
 
-def _watches_end(request: Sequence[bytes]) -> int:
+def watches_end(request: Sequence[bytes]) -> int:
+    """Return where the commands of a RAFTKV.EXEC request begin."""
     return 2 + 2 * max(parse_integer(request[1]) or 0, 0)
 
 
 def _watched_keys(query: KeyQuery) -> list[Keys]:
-    return [Keys(key, query.access) for key in query.request[2 : _watches_end(query.request) : 2]]
+    return [Keys(key, query.access) for key in query.request[2 : watches_end(query.request) : 2]]
 
 
 def members_from(request: Sequence[bytes], position: int) -> Iterator[Sequence[bytes]]:
@@ -257,7 +258,7 @@ def single_request_specs(
             key_flags="RO",
             unlocated_keys=("RO",),
             find_keys=_watched_keys,
-            members=lambda request: members_from(request, _watches_end(request)),
+            members=lambda request: members_from(request, watches_end(request)),
             categories="transaction -write",
             traits=Trait.RETURNS_VALUES,
             random=True,

@@ -8,16 +8,20 @@ may count in that scope.
 From machine version 9, a task that is only queued gives up its slot to one of a higher rank. A task with a period
 leaves its slot taken for that long after each claim, whenever the attempt ends, unless it was never started.
 
+From machine version 10, workers *declare* the limit of each task name. An *adjustable* task takes that limit in place of
+its own whenever it asks for a slot, and its *starts* are recorded, so that a new period applies to their slots too.
+
 Each namespace has its own slots. A task of the shared namespace may belong to any database, so it counts in all of them.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct
 
 from raftkv.kv.coordination import task_lanes, task_namespaces, timers
-from raftkv.kv.coordination.rows import u64
-from raftkv.kv.coordination.task_namespaces import SHARED, Namespace, with_code
+from raftkv.kv.coordination.rows import Table, u64
+from raftkv.kv.coordination.task_namespaces import SHARED, Namespace, rows_of, with_code
 from raftkv.kv.coordination.timers import Clock
 from raftkv.kv.keyspace import Changes, Keyspace
 
@@ -39,6 +43,26 @@ class Limit(Struct, array_like=True, gc=False):
     waits: bool = False
 
 
+class Declared(Struct, array_like=True, gc=False):
+    """The limit of a task name. If a worker has lifted it, it concerns only the tasks up to the number `until`."""
+
+    most: int
+    per_ms: int
+    until: int | None = None
+
+
+class _Start(Struct, array_like=True, gc=False):
+    """A claim of an adjustable task, whose slot is taken until `due_ms`."""
+
+    name: bytes
+    claimed_ms: int
+    due_ms: int
+
+
+_DECLARED: Final = Table(b"", Declared)
+_STARTS: Final = Table(b"", _Start)
+
+
 def lane_of(limit: Limit) -> bytes:
     """The lane of the tasks that wait for a slot. No queue has an empty name, so this is no lane of a queue."""
     return b"\0l" + task_lanes.lane_of(limit.scope, limit.key)
@@ -48,20 +72,52 @@ def _row(namespace: Namespace, limit: Limit) -> bytes:
     return namespace.slots + task_lanes.lane_of(limit.scope, limit.key)
 
 
-def _taken(keys: Keyspace, namespace: Namespace, limit: Limit) -> int:
+def _declared_row(namespace: Namespace, scope: bytes, name: bytes) -> bytes:
+    return namespace.slots + b"\0d" + task_lanes.lane_of(scope, name)
+
+
+def _starts_of(namespace: Namespace, limit: Limit) -> bytes:
+    return namespace.slots + b"\0s" + task_lanes.lane_of(limit.scope, limit.key)
+
+
+def declare(changes: Changes, namespace: Namespace, scope: bytes, name: bytes, limit: Declared, number: int) -> bool:
+    """Record the limit of a task name, and return whether it has changed. `number` is the last that a task has drawn.
+
+    A limit of 0 lifts a declared one. Otherwise it means nothing, because only the producers may know the limit.
+    """
+    old = _DECLARED.get(changes, row := _declared_row(namespace, scope, name))
+    if limit == old or not (limit.most or (old and old.until is None)):
+        return False
+    _DECLARED.put(changes, row, limit if limit.most else Declared(MAX_LIMIT, 0, number))
+    return True
+
+
+def declared(keys: Keyspace, namespace: Namespace, scope: bytes, name: bytes, number: int) -> Declared | None:
+    """The limit that is declared for the task or attempt with this name and number."""
+    found = _DECLARED.get(keys, _declared_row(namespace, scope, name))
+    return found if found and (found.until is None or number <= found.until) else None
+
+
+def in_use(keys: Keyspace, namespace: Namespace, scope: bytes, start: bytes) -> Iterator[tuple[bytes, Limit]]:
+    """Each key of `scope` that has a taken slot, from the position `start` on, with its position."""
+    for position, _ in rows_of(keys, b"%b%c%b" % (namespace.slots, len(scope), scope), start):
+        yield position, Limit(scope, position[1:], 0)
+
+
+def taken(keys: Keyspace, namespace: Namespace, limit: Limit) -> int:
     return int.from_bytes(keys.row(_row(namespace, limit)) or b"")
 
 
 def has_slot(keys: Keyspace, namespace: Namespace, limit: Limit) -> bool:
     """Whether a task of `namespace` with this limit may take a slot."""
     rivals = task_namespaces.existing(keys)[1:] if namespace is SHARED else (namespace,)
-    return _taken(keys, SHARED, limit) + max((_taken(keys, each, limit) for each in rivals), default=0) < limit.most
+    return taken(keys, SHARED, limit) + max((taken(keys, each, limit) for each in rivals), default=0) < limit.most
 
 
 def take(changes: Changes, namespace: Namespace, limit: Limit, difference: int) -> None:
     """Change the number of slots in use. A key with none has no row."""
-    count = _taken(changes, namespace, limit) + difference
-    changes.put_row(_row(namespace, limit), u64(count) if count else None)
+    count = taken(changes, namespace, limit) + difference
+    changes.put_ordered(_row(namespace, limit), u64(count) if count else None)
 
 
 def take_for(changes: Changes, namespace: Namespace, limit: Limit, per_ms: int, fence: int) -> None:
@@ -70,8 +126,31 @@ def take_for(changes: Changes, namespace: Namespace, limit: Limit, per_ms: int, 
     timers.schedule(changes, Clock.LOG, changes.clock_ms + per_ms, TIMER, _timer_name(namespace, limit, fence))
 
 
+def record_start(changes: Changes, namespace: Namespace, limit: Limit, per_ms: int, fence: int, name: bytes) -> None:
+    """Note that `take_for` has taken a slot for an adjustable task."""
+    start = _Start(name, changes.clock_ms, changes.clock_ms + per_ms)
+    _STARTS.put(changes, _starts_of(namespace, limit) + u64(fence), start)
+
+
+def apply_periods(changes: Changes, namespace: Namespace, limit: Limit) -> None:
+    """Have the slot of each recorded start last for the declared period, counted from its claim."""
+    for end, row in list(rows_of(changes, prefix := _starts_of(namespace, limit))):
+        start, fence = _STARTS.decode(row), int.from_bytes(end)
+        if (current := declared(changes, namespace, limit.scope, start.name, fence)) is None:
+            continue
+        due_ms, timer = start.claimed_ms + current.per_ms, _timer_name(namespace, limit, fence)
+        if due_ms <= changes.clock_ms:
+            period_ended(changes, start.due_ms, timer)
+        elif due_ms != start.due_ms:
+            timers.cancel(changes, Clock.LOG, start.due_ms, TIMER, timer)
+            timers.schedule(changes, Clock.LOG, due_ms, TIMER, timer)
+            _STARTS.put(changes, prefix + end, _Start(start.name, start.claimed_ms, due_ms))
+
+
 def free_early(changes: Changes, namespace: Namespace, limit: Limit, due_ms: int, fence: int) -> None:
     """Free the slot that the attempt `fence` has taken until `due_ms`, unless its timer has done so."""
+    if (start := _STARTS.get(changes, _starts_of(namespace, limit) + u64(fence))) is not None:
+        due_ms = start.due_ms
     if timers.is_set(changes, Clock.LOG, due_ms, TIMER, name := _timer_name(namespace, limit, fence)):
         period_ended(changes, due_ms, name)
 
@@ -85,6 +164,8 @@ def period_ended(changes: Changes, due_ms: int, name: bytes) -> tuple[Namespace,
     timers.cancel(changes, Clock.LOG, due_ms, TIMER, name)
     namespace, limit = with_code(name[0]), Limit(name[10 : 10 + name[9]], name[10 + name[9] :], 0)
     take(changes, namespace, limit, -1)
+    if changes.row(start := _starts_of(namespace, limit) + name[1:9]) is not None:
+        changes.put_row(start, None)
     return namespace, limit
 
 
@@ -103,6 +184,11 @@ def remove_holder(changes: Changes, namespace: Namespace, limit: Limit, rank: in
     """Undo `add_holder`."""
     if namespace is not SHARED:
         task_lanes.remove(changes, namespace, _holders(limit), rank, _LAST_POSITION - position)
+
+
+def holders(keys: Keyspace, namespace: Namespace, limit: Limit) -> list[bytes]:
+    """The ids of the queued tasks that have a slot, newest first within each rank."""
+    return [task_id for _, task_id in rows_of(keys, namespace.order + _holders(limit))]
 
 
 def holder_below(keys: Keyspace, namespace: Namespace, limit: Limit, rank: int) -> bytes | None:

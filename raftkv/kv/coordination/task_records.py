@@ -63,6 +63,7 @@ class Task(Struct, array_like=True, gc=False):
         even_if_failed: whether it runs after a parent that failed or was cancelled.
         waiting_for: the number of its pending edges.
         children: the number of edges that lead from it.
+        is_adjustable: whether it obeys the limit that workers declare for its name; see `task_limits`.
     """
 
     options: Options
@@ -85,6 +86,7 @@ class Task(Struct, array_like=True, gc=False):
     even_if_failed: bool = False
     waiting_for: int = 0
     children: int = 0
+    is_adjustable: bool = False
 
     @property
     def namespace(self) -> Namespace:
@@ -117,7 +119,7 @@ def indexed(task: Task | None) -> Task:
 
 def store(changes: Changes, task_id: bytes, task: Task) -> None:
     """Write the record. Until it is a parent, a shared task has only the fields of machine version 3, or without a limit
-    those of version 2."""
+    those of version 2. Any other has those of version 9, unless it is adjustable."""
     is_old = task.database is None and not task.children
-    fields = structs.astuple(task)[: 13 if task.limit else 12] if is_old else task
+    fields = structs.astuple(task)[: (13 if task.limit else 12) if is_old else 21 if task.is_adjustable else 20]
     changes.put_ordered(task.namespace.tasks + task_id, msgpack.encode(fields))

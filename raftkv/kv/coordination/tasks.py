@@ -23,8 +23,8 @@ All numbers here are machine rules.
 """
 
 import heapq
-from collections.abc import Iterator, Sequence
-from itertools import groupby
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby, islice
 from operator import itemgetter
 from typing import Final, NamedTuple
 
@@ -39,11 +39,11 @@ from raftkv.kv.coordination import (
     timers,
 )
 from raftkv.kv.coordination.rows import Table, counter, increment, prefix_end, signal, u64
-from raftkv.kv.coordination.task_limits import Limit
+from raftkv.kv.coordination.task_limits import Declared, Limit
 from raftkv.kv.coordination.task_namespaces import OF_DATABASE, SHARED, Namespace
 from raftkv.kv.coordination.task_records import TABLE, Options, State, Task, find, indexed, store
 from raftkv.kv.coordination.timers import Clock
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
 
 MAX_PAYLOAD_BYTES: Final = 1 << 20
@@ -60,6 +60,8 @@ CLAIM_BYTES: Final = 256 << 10
 """A claim takes no further task once it holds this many bytes of arguments."""
 MAX_CRON_LEAD_MS: Final = 60_000
 """How early a time of a schedule may be fired. A worker whose clock is far ahead must not use up the coming times."""
+SLOTS_PER_DECLARATION: Final = 1_000
+"""A declaration of limits visits no further key once it has handled this many slots."""
 
 ATTACHMENT: Final = b"t"
 TIMER: Final = b"d"
@@ -81,6 +83,7 @@ class Conditions(NamedTuple):
     per_ms: int = 0
     after: Sequence[bytes] = ()
     even_if_failed: bool = False
+    is_adjustable: bool = False
 
 
 COUNTS: Final = Table(b"", list[int])
@@ -218,6 +221,7 @@ def _admit_in(changes: Changes, namespace: Namespace, limit: Limit) -> bool:
     """Admit the waiting tasks of one namespace, and return whether none is left."""
     while (task_id := task_limits.first_waiting(changes, namespace, limit)) is not None:
         task = indexed(TABLE.get(changes, namespace.tasks + task_id))
+        _adjust(changes, task)
         if task.limit is None or not _make_room(changes, namespace, task.limit, task.rank):
             return False
         task_lanes.remove(changes, task.namespace, task_limits.lane_of(limit), task.rank, task.place)
@@ -231,19 +235,62 @@ def _admit_in(changes: Changes, namespace: Namespace, limit: Limit) -> bool:
     return True
 
 
+def _adjust(keys: Keyspace, task: Task) -> bool:
+    """Give a queued task the declared limit, and return whether there is one for it."""
+    if not (task.is_adjustable and task.limit):
+        return False
+    current = task_limits.declared(keys, task.namespace, task.limit.scope, task.options.name, task.number)
+    if current is not None:
+        task.limit.most, task.per_ms = current.most, current.per_ms
+    return current is not None
+
+
 def _make_room(changes: Changes, namespace: Namespace, limit: Limit, rank: int) -> bool:
     """Return whether a task of `rank` can have a slot, after taking those of queued tasks of lower ranks if needed."""
     while not task_limits.has_slot(changes, namespace, limit):
         if (task_id := task_limits.holder_below(changes, namespace, limit, rank)) is None:
             return False
-        holder = indexed(TABLE.get(changes, namespace.tasks + task_id))
-        its_rank = holder.rank
-        _leave(changes, task_id, holder)
-        holder.rank, holder.place = its_rank, holder.number
-        _join_lane(changes, task_id, holder)
-        _count(changes, holder, 1)
-        store(changes, task_id, holder)
+        _give_up_slot(changes, task_id, indexed(TABLE.get(changes, namespace.tasks + task_id)))
     return True
+
+
+def _give_up_slot(changes: Changes, task_id: bytes, holder: Task) -> None:
+    """Have a queued task wait for a slot again, in its old turn."""
+    its_rank = holder.rank
+    _leave(changes, task_id, holder)
+    holder.rank, holder.place = its_rank, holder.number
+    _join_lane(changes, task_id, holder)
+    _count(changes, holder, 1)
+    store(changes, task_id, holder)
+
+
+def declare_limits(changes: Changes, scope: bytes, limits: Mapping[bytes, Declared]) -> bool:
+    """Record the limits of task names, and deal out the slots of `scope` again if one has changed.
+
+    Returns whether keys remain. The next declaration continues with those, whoever makes it.
+    """
+    namespace, number = task_namespaces.selected(changes), position(changes)
+    changed = [task_limits.declare(changes, namespace, scope, name, each, number) for name, each in limits.items()]
+    cursor, handled = namespace.slots + b"\0c" + scope, 0
+    if (start := b"" if any(changed) else changes.row(cursor)) is None:
+        return False
+    for place, limit in list(islice(task_limits.in_use(changes, namespace, scope, start), SLOTS_PER_DECLARATION + 1)):
+        if handled >= SLOTS_PER_DECLARATION:
+            changes.put_row(cursor, place)
+            return True
+        slots = task_limits.taken(changes, namespace, limit)
+        task_limits.apply_periods(changes, namespace, limit)
+        for task_id in task_limits.holders(changes, namespace, limit):
+            holder = indexed(TABLE.get(changes, namespace.tasks + task_id))
+            if _adjust(changes, holder) and holder.limit:
+                store(changes, task_id, holder)
+                if task_limits.taken(changes, namespace, limit) > holder.limit.most:
+                    _give_up_slot(changes, task_id, holder)
+        _admit(changes, namespace, limit)
+        handled += slots + task_limits.taken(changes, namespace, limit)
+        changes.budget.step(3 * ROW_STEPS * slots)
+    changes.put_row(cursor, None)
+    return False
 
 
 def _queue(changes: Changes, task_id: bytes, task: Task, rank: int = _NEW) -> None:
@@ -327,6 +374,7 @@ def enqueue(changes: Changes, task_id: bytes, options: Options, payload: bytes, 
     changes.put_row(namespace.arguments + task_id, payload)
     task = Task(options, increment(changes, _NUMBERS), changes.clock_ms, database=namespace.database)
     task.limit, task.per_ms, task.even_if_failed = conditions.limit, conditions.per_ms, conditions.even_if_failed
+    task.is_adjustable = conditions.is_adjustable
     if conditions.after:
         task_dependencies.link(changes, task_id, task, conditions.after)
         _decide(changes, task_id, task)
@@ -389,6 +437,8 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
             changes.put_row(suspects, b"")
         if task.limit and task.per_ms:
             task_limits.take_for(changes, namespace, task.limit, task.per_ms, task.place)
+            if task.is_adjustable:
+                task_limits.record_start(changes, namespace, task.limit, task.per_ms, task.place, task.options.name)
         _enter(changes, task_id, task, State.RUNNING)
         payload = arguments(changes, task_id, task)
         size += len(payload)

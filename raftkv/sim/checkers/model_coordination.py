@@ -14,7 +14,8 @@ those when they learn them, which is before they can use them.
 - From machine version 9, a task belongs to its database. Earlier ones are seen by all.
 - No more limited tasks of a database run than their limit, which is the same for all of them.
 - No more tasks with a period are claimed within it than their limit, apart from those that are returned unstarted.
-  They too share one limit in each database.
+  They too share one limit in each database. The adjustable ones share the limit that was last declared.
+- A task is refused if its reader may not read a parent.
 - A task is claimed only after its parents have finished, and never if one is unknown, or has failed and it minds that.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
 """
@@ -38,7 +39,7 @@ from raftkv.kv.commands.schedules import DeclareSchedules
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.commands.task_completion import CompleteTask
-from raftkv.kv.commands.task_enqueue import EnqueueTask
+from raftkv.kv.commands.task_enqueue import DeclareLimits, EnqueueCheckedTask, EnqueueTask
 from raftkv.kv.commands.task_profiles import BlockingTake, ServeTasks
 from raftkv.kv.commands.tasks import (
     BlockingClaim,
@@ -126,6 +127,7 @@ class Task:
     database: int | None = None
     """None if all databases share it."""
     per_ms: int = 0
+    is_adjustable: bool = False
     parents: list[Task] = field(default_factory=list, repr=False)
     fails: bool = False
     """Whether it must fail because of its parents. No task fails otherwise."""
@@ -190,10 +192,11 @@ class CoordinationModel:
         self._hits = hits
         self._queues: dict[bytes, list[LockRequest]] = {}
         """By lock, all requests that were ever made, in order."""
-        self._last_claims: dict[int, tuple[int, int]] = {}
-        """By lease, the index and the time of its last claim."""
-        self._starts_ms: dict[int | None, dict[int, int]] = {}
-        """By database and fence, when the tasks with a period were claimed."""
+        self._last_claims: dict[int, tuple[int, int, int]] = {}
+        """By lease, the index and the time of its last claim, and the limit that was declared then."""
+        self._declared_limit = 0
+        self._starts_ms: dict[tuple[int | None, bool], dict[int, int]] = {}
+        """By database, adjustability and fence, when the tasks with a period were claimed."""
         self._expected: dict[tuple[bytes, int], _Expected] = {}
         self._used_ms: dict[bytes, int] = {}
         """By session, when its last command was applied, on the session clock."""
@@ -226,7 +229,7 @@ class CoordinationModel:
             for lease in filter(None, map(self.leases.get, command.ids)):
                 lease.deadline_ms, lease.renewed_term = self._served_ms + lease.ttl_ms, self._term
         elif isinstance(command, BlockingClaim | BlockingTake):
-            self._last_claims[command.claim.lease] = self._index, self._clock_ms
+            self._last_claims[command.claim.lease] = self._index, self._clock_ms, self._declared_limit
 
     def apply(self, once: Once, others: Apply, sessions_ms: int) -> None:
         """Apply the next command of a session, at `sessions_ms` on the session clock."""
@@ -263,6 +266,11 @@ class CoordinationModel:
                 return _Expected("fair locks", int(self._end_request(self.requests[token])))
             case DeclareSchedules():
                 return _Expected("schedules", self._declare({each.schedule for each in command.declarations}))
+            case DeclareLimits(limits=[(_, most, _)]):
+                self._declared_limit = most
+                return _Expected("task rate", 0)
+            case EnqueueCheckedTask(reader=b"nobody") if any((each, database) in self.tasks for each in command.after):
+                return _Expected("task parents", "NOPERM")
             case EnqueueTask(schedule=bytes(name)) if not self._fire(name, command):
                 return _Expected("schedules", 0)
             case EnqueueTask():
@@ -293,7 +301,7 @@ class CoordinationModel:
         if any((command.id, other) in self.tasks for other in range(DATABASES)):
             self._hits["task-database"] += 1
         task = Task(limit=given.limit.most if given.limit else 0, arguments=command.arguments, database=owner)
-        task.per_ms = given.per_ms
+        task.per_ms, task.is_adjustable = given.per_ms, given.is_adjustable
         if all((each, owner) in self.tasks for each in given.after):
             task.parents = [self.tasks[each, owner] for each in given.after]
             task.fails = not given.even_if_failed and any(parent.fails for parent in task.parents)
@@ -437,7 +445,7 @@ class CoordinationModel:
             raise Violation("task limit", f"too many limited tasks run at entry {self._index}: {running}")
         task.attempts[command.fence] = 0
         if isinstance(command, ReturnUnstartedTask):
-            self._starts_ms.get(task.database, {}).pop(command.fence, None)
+            self._starts_ms.get((task.database, task.is_adjustable), {}).pop(command.fence, None)
         if isinstance(command, PostponeTask | ReturnUnstartedTask):
             return _Expected("stale fence", OK)
         if not isinstance(command, CompleteTask):
@@ -518,16 +526,16 @@ class CoordinationModel:
 
     def check_start(self, task_id: bytes, fence: int, lease_id: int, database: int) -> None:
         """Check that the last claim of the lease was allowed to start the task."""
-        task, (index, clock_ms) = self.task(task_id, database), self._last_claims[lease_id]
+        task, (index, clock_ms, declared) = self.task(task_id, database), self._last_claims[lease_id]
         if task.fails or not all(parent.has_finished(index) for parent in task.parents):
             raise Violation("task parents", f"entry {index} starts {task_id!r}, whose parents are {task.parents}")
         if task.per_ms:
-            self._starts_ms.setdefault(database, {})[fence] = clock_ms
-            starts_ms = sorted(self._starts_ms[database].values())
-            spans_ms = [last - first for first, last in zip(starts_ms, starts_ms[task.limit :], strict=False)]
-            if spans_ms and min(spans_ms) < task.per_ms:
-                raise Violation("task rate", f"tasks with a period of {task.per_ms} ms started at {starts_ms}")
-            if spans_ms and spans_ms[-1] < 2 * task.per_ms:
+            starts_ms = self._starts_ms.setdefault((database, task.is_adjustable), {})
+            starts_ms[fence], limit = clock_ms, declared if task.is_adjustable and declared else task.limit
+            ages_ms = sorted(clock_ms - start_ms for each, start_ms in starts_ms.items() if each <= fence)
+            if len(ages_ms) > limit and ages_ms[limit] < task.per_ms:
+                raise Violation("task rate", f"with {limit} in {task.per_ms} ms, tasks started at {starts_ms}")
+            if len(ages_ms) > limit and ages_ms[limit] < 2 * task.per_ms:
                 self._hits["task-rate"] += 1
 
     def events_after(self, revision: int, prefix: bytes) -> list[Event]:

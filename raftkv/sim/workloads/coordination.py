@@ -68,6 +68,7 @@ class Coordination:
             **{f"holder{number}": programs.holder for number in range(HOLDERS)},
             "producer": programs.producer,
             "planner": programs.planner,
+            "limiter": programs.limiter,
             "scheduler": programs.scheduler,
             "publisher": programs.publisher,
             "purger": programs.purger,

@@ -316,12 +316,25 @@ class Programs:
             task_id, options = f"task{next(self._numbers)}", f" KEEP {MAX_DURATION_MS} PRIORITY {rng.randint(0, 1)}"
             parents = rng.sample(self._planned, rng.randint(0, len(self._planned)))
             parents += ["unknown"] if rng.random() < 0.08 else []
-            if not parents or rng.random() < 0.4:
-                options += " LIMIT 2 PER 900 KEY rate"
             if parents:
                 options += f" AFTER {json.encode(parents).decode()}{rng.choice(('', ' EVENIFFAILED'))}"
-            yield from session.write(_words(_ENQUEUE.format(task_id, session.database) + options))
+            request, rate = _ENQUEUE.format(task_id, session.database) + options, ""
+            newer = f" READER {rng.choice(('default',) * 7 + ('nobody',))}" if parents else ""
+            if not parents or rng.random() < 0.4:
+                rate = " LIMIT 2 PER 900 KEY rate"
+            if rate and rng.random() < 0.5:
+                newer += " LIMIT 2 PER 900 KEY declared ADJUSTABLE"
+            else:
+                newer += rate
+            yield from session.write(_words(request + newer), fallback=_words(request + rate))
             self._planned = [*self._planned[-2:], task_id]
+
+    def limiter(self, spawn: Spawn) -> Program[None]:
+        """Raise and lower the limit of the planner's adjustable tasks, as the workers of different releases do."""
+        session = self._session(TASK_DATABASES[-1])
+        while True:
+            yield from session.write(_words(f"RAFTKV.TASK.LIMITS queue count {self._rng.choice((1, 1, 3))} 900"))
+            yield 20 * self._think()
 
     def scheduler(self, spawn: Spawn) -> Program[None]:
         """Declare either of two schedules, as in a deployment, and fire times that may have been fired before."""

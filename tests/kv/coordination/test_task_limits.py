@@ -131,3 +131,75 @@ def test_the_slot_of_an_unstarted_task_is_freed_once(held_ms):
     for wait_ms, expected in [(0, ["a"]), (999, []), (1, ["b"])]:
         serve(driver, wait_ms)
         assert [*claim(driver)] == expected
+
+
+def with_backlog(options, count=6):
+    driver = with_leases()
+    for number in range(count):
+        enqueue(driver, f"t{number}", f"{options} ADJUSTABLE KEEP 1000")
+    return driver
+
+
+@pytest.mark.parametrize("per_ms", [0, 1000])
+@pytest.mark.parametrize("limit", [1, 5])
+def test_a_declared_limit_holds_for_the_tasks_that_wait(limit, per_ms):
+    """Also for those that have a slot already. They keep their order."""
+    driver = with_backlog("LIMIT 3 PER 1000")
+    assert driver.run(f"RAFTKV.TASK.LIMITS q f {limit} {per_ms}") == 0
+    assert [*claim(driver)] == [f"t{number}" for number in range(limit)]
+    serve(driver, 1000)
+    assert len(claim(driver)) == (1 if per_ms else 0)
+
+
+@pytest.mark.parametrize("per_ms", [400, 700, 3000])
+def test_a_declared_period_counts_from_the_earlier_claims(per_ms):
+    driver = with_backlog("LIMIT 1 PER 1000")
+    claim(driver)
+    serve(driver, 500)
+    driver.run(f"RAFTKV.TASK.LIMITS q f 1 {per_ms}")
+    if per_ms > 500:
+        serve(driver, per_ms - 501)
+        assert claim(driver) == {}
+        serve(driver, 1)
+    assert [*claim(driver)] == ["t1"]
+    driver.write(*(f"RAFTKV.TASK.CANCEL t{number}" for number in range(6)))
+    serve(driver, 3000)
+    assert len(task_rows(driver)) == 1  # the declaration
+
+
+def test_an_unstarted_task_frees_its_slot_after_the_period_has_changed():
+    driver = with_backlog("LIMIT 1 PER 1000")
+    fence = claim(driver)["t0"]
+    driver.write("RAFTKV.TASK.LIMITS q f 1 5000", f"RAFTKV.TASK.RELEASE t0 {fence} UNSTARTED")
+    assert [*claim(driver)] == ["t0"]
+
+
+def test_a_declaration_concerns_only_the_adjustable_tasks_of_its_name_and_scope():
+    driver = with_leases()
+    for number in range(2):
+        enqueue(driver, f"own{number}", "LIMIT 1")
+        enqueue(driver, f"name{number}", "LIMIT 1 ADJUSTABLE", name="g")
+        enqueue(driver, f"scope{number}", "LIMIT 1 SCOPE other ADJUSTABLE")
+    driver.run("RAFTKV.TASK.LIMITS q f 9 0")
+    assert [*claim(driver, names="f g")] == ["own0", "name0", "scope0"]
+
+
+def test_only_a_declared_limit_is_lifted_and_only_for_the_tasks_that_exist():
+    """Otherwise a worker without a limit would cancel the one that its producers set."""
+    driver = with_backlog("LIMIT 1", 3)
+    driver.run("RAFTKV.TASK.LIMITS q f 0 0")
+    assert [*claim(driver)] == ["t0"]
+    driver.write("RAFTKV.TASK.LIMITS q f 1 0", "RAFTKV.TASK.LIMITS q f 0 0")
+    enqueue(driver, "later", "LIMIT 1 ADJUSTABLE")
+    driver.run("RAFTKV.TASK.LIMITS q f 0 0")
+    assert [*claim(driver)] == ["t1", "t2"]
+
+
+def test_a_declaration_continues_with_the_keys_that_the_last_one_left(monkeypatch):
+    monkeypatch.setattr("raftkv.kv.coordination.tasks.SLOTS_PER_DECLARATION", 4)
+    driver = with_leases()
+    for key in "abcde":
+        for number in range(3):
+            enqueue(driver, f"{key}{number}", f"LIMIT 1 KEY {key} ADJUSTABLE")
+    assert [driver.run("RAFTKV.TASK.LIMITS q f 2 0") for _ in range(4)] == [1, 1, 0, 0]
+    assert sorted(claim(driver, count=99)) == [f"{key}{number}" for key in "abcde" for number in range(2)]

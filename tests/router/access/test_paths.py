@@ -71,6 +71,8 @@ def test_a_restricted_default_user_leaves_the_fast_path():
         ("RAFTKV.TASK.BCLAIM 0 1 1 1 b job", False),
         ("RAFTKV.TASK.DECLARE 0 a:q job s", True),
         ("RAFTKV.TASK.DECLARE 0 a:q job s b job t", False),
+        ("RAFTKV.TASK.LIMITS a:q job 1 0", True),
+        ("RAFTKV.TASK.LIMITS b job 1 0", False),
         ("RAFTKV.TASK.SHOW ours", True),
         ("RAFTKV.TASK.SHOW theirs", False),
         ("RAFTKV.TASK.CANCEL theirs", False),
@@ -245,3 +247,37 @@ def test_a_task_is_checked_by_the_queue_that_it_has_in_the_selected_database():
     assert harness.codes("RAFTKV.TASK.SHOW t", connection=app) == ["ok"]
     foreign = f"RAFTKV.TASK.COMPLETE t {fence} r", f"RAFTKV.TASK.RELEASE t {fence}", "SELECT 0", "RAFTKV.TASK.SHOW t"
     assert harness.codes(*foreign, connection=app) == ["NOPERM", "NOPERM", "ok", "NOPERM"]
+
+
+CHILD = 'RAFTKV.TASK.ENQUEUE child a f x AFTER ["parent"]'
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [CHILD],
+        [f"RAFTKV.EXEC 1 a 0 3 SET a 1 7 {CHILD} 2 GET a"],
+        [f"RAFTKV.IMPORT 0 7 {CHILD}"],
+        [f"RAFTKV.ONCE {SESSION} 1 0 {CHILD}"],
+        [f"RAFTKV.ONCE {SESSION} 1 0 RAFTKV.EXEC 0 7 {CHILD}"],
+        [f"RAFTKV.TASK.COMPLETE running FENCE r 7 {CHILD}"],
+        ["MULTI", CHILD, "EXEC"],
+    ],
+)
+@pytest.mark.parametrize("queue", ["readable", "secret"])
+def test_a_parent_that_is_not_applied_yet_needs_the_permission_too(lines, queue):
+    harness = Users()
+    app = harness.user("app", "+@all ~a %R~readable")
+    harness.run(f"RAFTKV.SESSION {SESSION}", connection=app)
+    harness.run("RAFTKV.LEASE.GRANT 9000", "RAFTKV.TASK.ENQUEUE running a f x")
+    [[[_, fence, *_]]], [[revision]] = harness.run("RAFTKV.TASK.CLAIM 1 1 1 a f"), harness.run("RAFTKV.REVISIONS a")
+    harness.do(f"RAFTKV.TASK.ENQUEUE parent {queue} f x")
+    harness.run(
+        *(line.replace("FENCE", str(fence)).replace("1 a 0", f"1 a {revision}") for line in lines), connection=app
+    )
+    assert (harness.run("RAFTKV.TASK.SHOW child") == [None]) == (queue == "secret")
+
+
+def test_a_user_cannot_name_another_reader():
+    harness = Users()
+    assert harness.codes(f"{CHILD} READER default", connection=harness.user("app", "+@all ~a")) == ["ERR"]

@@ -1,4 +1,4 @@
-"""Checks the requests of guarded connections before they are dispatched, and ties sessions and leases to their user.
+"""Checks the requests of guarded connections before they are dispatched, and ties sessions, leases and tasks to their user.
 
 A session's id is replaced with a hash of the id and the user's name. So another user who learns the id can neither read
 the session's replies nor use up its sequence numbers.
@@ -13,10 +13,13 @@ from msgspec import structs
 
 from raftkv.kv.acl.check import Denial, denial
 from raftkv.kv.acl.users import DEFAULT, User
+from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import Command, Kind, Spec
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.table import encode_commands, parse_request, spec_of
 from raftkv.kv.commands.task_completion import CompleteTask
+from raftkv.kv.commands.task_enqueue import with_reader
+from raftkv.kv.commands.transactions import watches_end
 from raftkv.kv.replies import CommandError, Failure
 from raftkv.node.router.connection import Connection
 from raftkv.node.router.long_requests import LongRequest
@@ -109,6 +112,8 @@ class Guard:
                 return place + 1, None
             if user is not None and spec.name.startswith("raftkv."):
                 _attribute(user, spec, requests[place])
+                if not user.unrestricted and access.rules.checks_task_parents:
+                    _name_reader(user, spec, requests[place])
         return end, None
 
     def _objection(
@@ -199,3 +204,22 @@ def _attribute(user: User, spec: Spec, request: list[bytes]) -> None:
     start = 4 if spec.name == "raftkv.once" else 0
     if len(request) == start + 2 and request[start].lower() == b"raftkv.lease.grant":
         request += (b"OWNER", user.name)
+
+
+def _name_reader(user: User, spec: Spec, request: list[bytes]) -> None:
+    """Have the parents of the tasks in `request` checked again when it is applied: this node may not know them yet."""
+    start = 4 if spec.name == "raftkv.once" else 0
+    name = request[start].lower()
+    if name == b"raftkv.task.enqueue":
+        request[start:] = with_reader(request[start:], user.name)
+    elif name in (b"raftkv.exec", b"raftkv.import", b"raftkv.task.complete") and len(request) > start + 1:
+        position = start + (4 if name == b"raftkv.task.complete" else watches_end(request[start : start + 2]))
+        words = request[:position]
+        while (
+            position < len(request) and 0 < (count := parse_integer(request[position]) or 0) < len(request) - position
+        ):
+            member = with_reader(request[position + 1 : position + 1 + count], user.name)
+            words += (b"%d" % len(member), *member)
+            position += 1 + count
+        if len(words) > position:
+            request[:position] = words
