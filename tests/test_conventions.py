@@ -89,6 +89,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/backup/stores/hashes.py": "it resolves the path of the backups, for a report",
     "raftkv/server/startup/preflight.py": "it examines a directory that no node has opened, and changes nothing",
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
+    "raftkv/tasks/zones.py": "it reads the time zones of tzdata and of the system",
     "raftkv/support/resources.py": "it reads the limits of the process from /proc and /sys",
     "raftkv/tls/authority.py": "it writes certificates, outside any data directory",
     "raftkv/support/text/replacing.py": "it replaces users' files and certificates, outside any data directory",

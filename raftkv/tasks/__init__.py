@@ -16,15 +16,17 @@ Defining and enqueueing::
     cron.py       schedules, and the thread that fires them
     stored_schedules.py  the schedules that programs make at run time
     cron_times.py the times of a cron expression in a time zone
+    zones.py      loads the newest rules of a time zone
 
 The worker::
 
     worker.py     the supervisor, which decides what to claim, run, report and give back
-    claims.py     the commands with which it claims
+    claims.py     the commands with which it declares its limits and claims
     conflicts.py  runs a task again if what it has read through views has changed
     backlog.py    imports or reports the queued tasks that it does not know
     health.py     its HTTP probes
     fenced.py     its wait for the instance that has taken over its node
+    slots.py      what it needs of a pool
     pool.py       starts, replaces and ends its child processes
     guard.py      a process that kills the programs that they leave behind
     attempt.py    the messages between the supervisor and a child
@@ -33,6 +35,12 @@ The worker::
     child.py      the child process, which runs one attempt at a time
     execution.py  runs an attempt there, and builds the request that ends it
     locks.py      keeps an attempt's locks until it has committed
+
+The worker in the application's own process::
+
+    in_process.py   `Tasks.worker`, which runs the supervisor in a thread
+    thread_pool.py  its pool, whose slots are threads
+    threads.py      threads that can be abandoned, and coroutines on another thread's event loop
 
 Django::
 

@@ -7,7 +7,8 @@ import math
 import sys
 from bisect import bisect_right
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from datetime import timedelta
 from itertools import accumulate
 from typing import Any, Concatenate, Final, NoReturn, ParamSpec, Protocol, TypeVar, Unpack, get_args, overload
 
@@ -81,15 +82,12 @@ class TasksOperations(Coordinated):
         """Registers the task with a given name and queue, in an application whose task names are module paths."""
         self.start_hooks: list[Callable[[], object]] = []
         self.attempt_hooks: list[Callable[[Job], Any]] = []
-        self._fires_schedules = TaskBase(self._backend, source, stored_schedules.fire, SCHEDULE_TASK, {})
 
     def __reduce__(self) -> NoReturn:
         raise InvalidRequest("a task application cannot be pickled; import its module in the other process")
 
     def find(self, name: str, queue: str) -> TaskBase:
         """Return the task `name` for a call in `queue`, importing it if necessary. Raises `LookupError`."""
-        if name == SCHEDULE_TASK:
-            return self._fires_schedules
         if name not in self.registered and self.importer is not None:
             try:
                 self.importer(name, queue)
@@ -98,6 +96,16 @@ class TasksOperations(Coordinated):
         if name not in self.registered:
             raise LookupError("this worker's code does not have the task")
         return self.registered[name]
+
+    def _served(self, queues: Sequence[str]) -> builtins.list[str]:
+        """Return the queues of a worker that was given `queues`. Raise if one is invalid, or a task is unusable."""
+        tasks = (*self.registered.values(), *(schedule.task for schedule in self.schedules))
+        for task in tasks:
+            task.signature()
+        named = (
+            [queues] if isinstance(queues, str) else queues or (*self.queues, *(each.given["queue"] for each in tasks))
+        )
+        return [*dict.fromkeys(check_name(queue, "a queue") for queue in named)]
 
     def _decorate(self, kind: type[TaskBase], function: object, name: str | None, options: DefinitionOptions) -> Any:
         given = check_together({"queue": self.queue, **check_options(options, DefinitionOptions)})
@@ -121,6 +129,7 @@ class TasksOperations(Coordinated):
         """Decorate a function, or an ``async def``, that each of a worker's processes calls before its first task.
 
         If it raises, that process exits. So does the worker, unless another of its processes has started before.
+        `Tasks.worker` calls it once, and raises its exception.
         """
         if not callable(hook):
             raise InvalidSettings(f"a hook must be a function, not {hook!r}")
@@ -154,7 +163,7 @@ class TasksOperations(Coordinated):
         Args:
             expression: Minute, hour, day of the month, month and day of the week. A sixth field, in front, is seconds.
             task: A task of this application, possibly with `Task.options`.
-            zone: The time zone, such as ``Europe/Berlin``.
+            zone: The time zone, such as ``Europe/Berlin``. Its rules are those of tzdata, unless the system's are newer.
             args: The task's positional arguments.
             kwargs: Its keyword arguments.
 
@@ -182,8 +191,9 @@ class TasksOperations(Coordinated):
     ) -> None:
         """Like `cron`, but store the schedule in the cluster under `name`, until `unschedule`.
 
-        It replaces another schedule with that name; repeating a call changes nothing. It takes effect at once, also
-        inside a task. The other arguments and the errors are those of `cron`.
+        It replaces another schedule with that name; repeating a call changes nothing. If the task, its queue, its
+        arguments and the times are the same, a time that is due still fires, with the new options. It takes effect at
+        once, also inside a task. The other arguments and the errors are those of `cron`.
         """
         call = Schedule(expression, zone, self._own(task), args, kwargs or {})
         await stored_schedules.put(
@@ -286,7 +296,7 @@ class TasksOperations(Coordinated):
 
 
 class Tasks(TasksOperations, Threaded):
-    """An application's tasks, which ``raftkv worker`` runs. A task runs at least once and commits once::
+    """An application's tasks, which ``raftkv worker`` or `worker` runs. A task runs at least once and commits once::
 
         tasks = raftkv.Tasks("raftkv://localhost:7001")
 
@@ -321,6 +331,7 @@ class Tasks(TasksOperations, Threaded):
             timeout: Seconds after which an attempt is killed and fails. The default is no limit.
             keep: Seconds for which its result and id are kept once it has finished. The default is a day.
             limit: How many of its calls may run at a time, in all queues and workers. The default is no limit.
+                The `limit` and `per` in the workers' code replace those with which a waiting call was enqueued.
             limit_key: Count the tasks that have this key towards `limit`, instead of those with this name.
             per: Seconds in which at most `limit` attempts start. `limit` then no longer bounds how many run at a time.
             retry_on: The exceptions after which it is retried; any other fails it at once. The default is all.
@@ -330,6 +341,45 @@ class Tasks(TasksOperations, Threaded):
             InvalidSettings: An option is invalid, or the name is in use.
         """
         return self._decorate(Task, function, name, options)
+
+    def worker(
+        self,
+        *,
+        concurrency: int = 4,
+        queues: Sequence[str] = (),
+        lease: float | timedelta = 10,
+        drain: float | timedelta = 10,
+    ) -> AbstractContextManager[None]:
+        """Run the tasks and schedules in this process, during a ``with`` block.
+
+        Commits, retries, limits and schedules are as under ``raftkv worker``, which may serve the same queues. A plain
+        function runs in a thread, and all ``async def`` tasks share an event loop in another. Both see the context
+        variables of the code that entered the block.
+
+        After a `timeout`, a cancellation or the loss of the lease, a coroutine is cancelled. A thread cannot be stopped:
+        it goes on beside its replacement and holds its locks until it releases them, but its attempt commits nothing.
+
+        A task keeps the locks that it takes in its own context until it has committed. A thread without that context
+        cannot add to ``job.writes`` while it holds a lock; start it with `asyncio.to_thread` or a copy of the context.
+
+        Entering calls the start hooks, and waits until the cluster has answered or turned out to be unavailable. The
+        worker waits out outages. If it is refused later or its node stops, it logs ``worker_failed``, and the end of
+        the block raises that error. It handles no signal, and does not run in a forked child.
+
+        Args:
+            concurrency: How many tasks run at a time, up to 500.
+            queues: The queues to serve. The default is every queue that the application names.
+            lease: Seconds after the death of this process at which its tasks run elsewhere.
+            drain: Seconds for which the end of the block waits for running tasks. It then gives them back, which
+                uses no retry. So does an interruption of that wait.
+
+        Raises:
+            InvalidSettings: An argument is invalid, or a plain function of these queues has a `soft_timeout`.
+            RaftkvError: The cluster refuses the worker, or the node is not running.
+        """
+        from raftkv.tasks import in_process  # a producer needs none of the worker's modules
+
+        return in_process.running(self, in_process.Options(concurrency, queues, lease, drain))
 
     def get(self, task_id: str) -> TaskHandle[Any]:
         """Return a handle on the task with this id, without asking the cluster."""
@@ -346,6 +396,23 @@ class AsyncTasks(TasksOperations, Asynchronous):
     def task(self, function: object = None, /, *, name: str | None = None, **options: Unpack[DefinitionOptions]) -> Any:
         """Decorate a function as an `AsyncTask`. See `raftkv.Tasks.task`."""
         return self._decorate(AsyncTask, function, name, options)
+
+    def worker(
+        self,
+        *,
+        concurrency: int = 4,
+        queues: Sequence[str] = (),
+        lease: float | timedelta = 10,
+        drain: float | timedelta = 10,
+    ) -> AbstractAsyncContextManager[None]:
+        """`raftkv.Tasks.worker` for ``async with``. An ``async def`` task runs on the caller's event loop.
+
+        ``job.now`` would block that loop, so use ``await client.now()``. If the application cancels a task's coroutine,
+        as by cancelling all of `asyncio.all_tasks`, that counts as a crash and uses no retry.
+        """
+        from raftkv.tasks import in_process
+
+        return in_process.running_async(self, in_process.Options(concurrency, queues, lease, drain))
 
     def get(self, task_id: str) -> AsyncTaskHandle[Any]:
         """Return a handle on the task with this id, without asking the cluster."""
@@ -373,6 +440,5 @@ def load(path: str) -> TasksOperations:
         raise InvalidSettings(f"the module {module} has no raftkv.Tasks called {attribute or 'tasks'}")
     if not found.registered and found.importer is None:
         raise InvalidSettings(f"{path} has no tasks; the module must import everything that uses @tasks.task")
-    for task in found.registered.values():
-        task.signature()
+    found._served(())
     return found

@@ -55,7 +55,6 @@ def main(path: str, work: Connection, sockets: Connection, nodes: Sequence[str],
         app.source.start()
     logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
     decoder, encoder = msgspec.msgpack.Decoder(Attempt), msgspec.msgpack.Encoder()
-    process = os.getpid()
     with asyncio.Runner() as runner:  # one loop, since clients are bound to theirs
         executor = Executor(app, runner)
         executor.start()
@@ -63,8 +62,6 @@ def main(path: str, work: Connection, sockets: Connection, nodes: Sequence[str],
             work.send_bytes(b"")
             while True:
                 request, locks = executor.run(decoder.decode(work.recv_bytes()))
-                if os.getpid() != process:  # the task forked, and its child returned too
-                    os._exit(0)
                 for stream in (sys.stdout, sys.stderr):
                     with suppress(OSError, ValueError, AttributeError):
                         stream.flush()

@@ -12,7 +12,7 @@ import socket
 import struct
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from multiprocessing.connection import Connection
 from time import monotonic
@@ -25,6 +25,7 @@ from raftkv.errors import RaftkvError
 from raftkv.support.interpreter import child_command
 from raftkv.tasks import child, guard
 from raftkv.tasks.attempt import Attempt, AttemptEnd
+from raftkv.tasks.slots import Slot
 
 _CONTEXT: Final = multiprocessing.get_context("spawn")
 _STALL_S: Final = 10
@@ -84,7 +85,7 @@ def _limit_stalls(pipe: Connection) -> None:
             connection.detach()
 
 
-class Child:
+class Child(Slot):
     """A process that runs the tasks of the application at `path`. See `child.main` for the arguments.
 
     Raises:
@@ -92,15 +93,10 @@ class Child:
     """
 
     def __init__(self, path: str, nodes: Sequence[str], guard: Guard, *, measure: bool) -> None:
+        super().__init__(ready=False)
         self.work, work = _CONTEXT.Pipe()
         self.sockets, sockets = _CONTEXT.Pipe()
-        self.ready = False
-        self.attempt: Attempt | None = None
-        self.started_s = 0.0
-        """When the attempt started."""
-        self.attempts = self.memory_bytes = 0
-        self.covers: int | None = None
-        """The fence of the attempt for whose commit it waits."""
+        self.pipes, self.memory_bytes = (self.work, self.sockets), 0
         self.exit_s = math.inf
         """Once it is dismissed, the time by which it must have exited."""
         self._guard, self._mark = guard, os.urandom(8).hex()
@@ -113,23 +109,23 @@ class Child:
         guard.add(self.pid, self._mark)
 
     @property
-    def idle(self) -> bool:
-        """Whether it can take an attempt."""
-        return self.ready and self.attempt is None
-
-    @property
     def alive(self) -> bool:
         """Whether the process runs. Its pipe does not tell, since a process that it forked may keep that open."""
         return self._process.is_alive()
 
+    def has_message(self) -> bool:
+        return self.work.poll()
+
+    def serve(self, readable: Container[object]) -> bool:
+        if self.work not in readable and self.sockets in readable:
+            self._lend_socket()
+        return self.work in readable
+
     def start(self, attempt: Attempt) -> None:
-        """Hand over `attempt`. Raises `OSError` if the process has died."""
         self.work.send_bytes(msgspec.msgpack.encode(attempt))
-        self.attempt, self.started_s = attempt, monotonic()
+        super().start(attempt)
 
     def receive(self) -> tuple[bytes, ...]:
-        """Return the request that ends the attempt, or () once the process is ready. Raises `EOFError` or `OSError` if
-        it has died."""
         data = self.work.recv_bytes()
         if self.attempt is None and not data:
             self.ready = True
@@ -138,18 +134,16 @@ class Child:
             outcome = _outcomes.decode(data)
         except msgspec.DecodeError:  # the task has written to the pipe
             raise EOFError from None
-        if self.attempt is not None and outcome.waits:
-            self.ready, self.covers = False, self.attempt.fence
-        self.attempt, self.attempts, self.memory_bytes = None, self.attempts + 1, outcome.memory_bytes
+        self._end_attempt(waits=outcome.waits)
+        self.memory_bytes = outcome.memory_bytes
         return outcome.request
 
     def release_locks(self) -> None:
-        """Report that the attempt which it `covers` is over."""
         self.covers = None
         with suppress(OSError):  # its death is noticed elsewhere
             self.work.send_bytes(b"")
 
-    def lend_socket(self) -> None:
+    def _lend_socket(self) -> None:
         """Answer a request for a connection to an embedded node. Raises like `receive`."""
         name = self.sockets.recv()
         try:

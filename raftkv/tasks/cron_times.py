@@ -13,12 +13,13 @@ import math
 from bisect import bisect_left
 from datetime import UTC, timedelta, tzinfo
 from typing import Final
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
 from raftkv.errors import InvalidSettings
 from raftkv.support.dates import datetime
+from raftkv.tasks.zones import newest_zone
 
 _DAY_S: Final = 86_400
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
@@ -58,7 +59,7 @@ class CronTimes:
 
     def __init__(self, expression: str, zone: str) -> None:
         try:
-            self._zone: tzinfo = UTC if zone == "UTC" else ZoneInfo(zone)
+            self._zone: tzinfo = UTC if zone == "UTC" else newest_zone(zone)
         except ZoneInfoNotFoundError, ValueError, TypeError, OSError:
             raise InvalidSettings(f"there is no time zone {zone!r}; use a name such as 'Europe/Berlin'") from None
         expression = expand_nickname(expression)
@@ -69,11 +70,18 @@ class CronTimes:
         self._expression = expression
         self._fixed = not any(field.startswith("*") for field in expression.split()[-5:-3])
 
-    def after(self, time_s: float) -> float:
-        """Return the first time later than `time_s`, or infinity."""
+    def wall(self, time_s: float) -> int:
+        """Return the highest wall time that has been shown up to `time_s`."""
+        return self._highest_wall(math.floor(time_s))
+
+    def after(self, time_s: float, reached: int = 0) -> float:
+        """Return the first time later than `time_s`, or infinity.
+
+        `reached` is a wall time that has been shown by other zone data. It counts like a wall time that is repeated.
+        """
         now = math.floor(time_s)
         if self._fixed:
-            wall = self._match(self._highest_wall(now), 1)
+            wall = self._match(max(self._highest_wall(now), reached), 1)
             return math.inf if wall is None else self._first_reached(wall)
         found = self._shown(now + 1, 1)
         return math.inf if found is None else found

@@ -167,14 +167,14 @@ class HandleOperations:
                 await self._backend.sleep(RETRY_S)
             if found is not None and found[b"state"] in FINISHED:
                 return found
-            if found is not None and (custodian := Custodian.current) is not None:
+            if found is not None and (custodian := Custodian.current()) is not None:
                 custodian.note_unfinished(found, begin_s, deadline_s)
             if monotonic() >= deadline_s:
                 hint = "; is a worker running that knows it?" if found and not found[b"attempts"] else ""
                 if found and found.get(b"waiting_for"):
                     hint = f"; it waits for {found[b'waiting_for']} of its parents"
                 raise TimeoutError(f"the task {self.id} did not finish within {timeout_s:g} s{hint}")
-            if timeout_s is None and (custodian := Custodian.current) is not None:
+            if timeout_s is None and (custodian := Custodian.current()) is not None:
                 custodian.check_wait_for_task(monotonic() - begin_s)
 
     async def _result(self, timeout_s: float | None) -> Any:

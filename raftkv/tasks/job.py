@@ -10,6 +10,7 @@ from typing import Any, Final, cast
 
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import AtomicQueue, DeferredWrites, Participant
+from raftkv.coordination.grants import Custodian, holds_grant
 from raftkv.errors import InvalidRequest
 from raftkv.support.dates import datetime
 
@@ -38,6 +39,11 @@ class JobWrites(DeferredWrites):
             raise InvalidRequest(
                 f"{command.name} cannot commit with the task, because this process was forked from the task's; return "
                 "the data to the task, or use the client"
+            )
+        if self._client is not None and self._is_open and Custodian.current() is None and holds_grant():
+            raise InvalidRequest(
+                f"this thread holds a lock, which cannot cover the commit of {command.name}, because the thread lacks "
+                "the task's context; start it with asyncio.to_thread or contextvars.copy_context().run"
             )
         with self._lock:
             if not self._is_open:

@@ -1,10 +1,9 @@
 """A worker's calls to the cluster. The supervisor's run on background threads, so an outage never delays a timeout."""
 
-import queue
 import socket
-import threading
 from collections import deque
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -15,6 +14,7 @@ from raftkv.client.options import DEFAULT_VIEW
 from raftkv.client.source import AsyncSource, Source, portable_of
 from raftkv.coordination.backend import ThreadBackend
 from raftkv.embedded.node import Node
+from raftkv.tasks.threads import TaskThread
 
 _WAKE_BYTES: Final = 4096
 _CONNECTIONS: Final = 4
@@ -80,27 +80,17 @@ class Link:
 
     def __init__(self, mailbox: Mailbox, name: str) -> None:
         self.busy = False
-        self._mailbox = mailbox
-        self._calls: queue.SimpleQueue[tuple[Callable[[], Any], Callable[[Any], None]] | None] = queue.SimpleQueue()
-        threading.Thread(target=self._serve, name=name, daemon=True).start()
+        self._mailbox, self._thread = mailbox, TaskThread(name)
 
     def call(self, work: Callable[[], Any], then: Callable[[Any], None]) -> None:
         """Run `work`. The supervisor's thread then calls `then` with its result or its exception."""
         self.busy = True
-        self._calls.put((work, then))
+        self._thread.submit(work).add_done_callback(lambda done: self._mailbox.post(partial(self._finish, then, done)))
 
     def close(self) -> None:
-        """End the thread after its current call."""
-        self._calls.put(None)
+        """End the thread after its calls."""
+        self._thread.close()
 
-    def _serve(self) -> None:
-        for work, then in iter(self._calls.get, None):
-            try:
-                outcome = work()
-            except Exception as error:
-                outcome = error
-            self._mailbox.post(partial(self._finish, then, outcome))
-
-    def _finish(self, then: Callable[[Any], None], outcome: object) -> None:
+    def _finish(self, then: Callable[[Any], None], done: Future[Any]) -> None:
         self.busy = False
-        then(outcome)
+        then(done.exception() or done.result())

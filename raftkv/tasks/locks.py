@@ -1,7 +1,7 @@
 """The locks of an attempt. A lock under which the task wrote covers and fences the commit of those writes.
 
 A child runs one attempt at a time, so this concerns every lock, semaphore and election that the process acquires
-meanwhile, in any thread.
+meanwhile, in any thread. In an application's own process, it concerns those of the attempt's context.
 
 - If `job.writes` has grown while a grant was held, its release is put off until the cluster has answered the commit.
   The commit checks the token, so it fails if the lock was lost.
@@ -14,9 +14,10 @@ meanwhile, in any thread.
 - The same goes for waiting on a task that needs the lock. Starting over would not help there, so the attempt fails.
 """
 
+import asyncio
 import random
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import dropwhile
@@ -57,6 +58,15 @@ class _Hold:
     since: int | None
     sections: list[Sequence[AnyCommand]] = field(default_factory=list)
     """The writes between each acquisition and its release."""
+    loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
+
+    def change_lease(self, change: Callable[[KeptLease], None]) -> None:
+        """Apply `change` to the lease. That of an asyncio lock belongs to its event loop, while that runs."""
+        with suppress(RuntimeError):  # the loop is closed, which has ended the lease
+            if self.loop is not None and self.loop.is_running():
+                self.loop.call_soon_threadsafe(change, self.lease)
+            else:
+                change(self.lease)
 
     def command(self, name: str) -> AnyCommand:
         return read(as_is, name, self.name, self.token)  # a token makes even a release safe to repeat
@@ -66,7 +76,7 @@ class AttemptLocks(Custodian):
     """Follows the locks of the attempt `job`. `own` reaches the cluster that commits it."""
 
     def __init__(self, job: Job, own: OwnClient) -> None:
-        self._task_id, self._writes = job.id, job.writes
+        self.job, self._writes = job, job.writes
         self._blocked: dict[bytes, tuple[object, float]] = {}
         """For each lock that it waits for: its holders, and how long it had waited when it first saw them."""
         self._marks: dict[bytes, tuple[_Hold, int]] = {}
@@ -148,7 +158,7 @@ class AttemptLocks(Custodian):
 
     def _give_up(self, reason: str, *, may_fail: bool) -> None:
         with suppress(Refused, Uncertain):  # the wait goes on
-            task = self._own.client().run(read(as_is, "RAFTKV.TASK.SHOW", self._task_id))
+            task = self._own.client().run(read(as_is, "RAFTKV.TASK.SHOW", self.job.id))
             if task and task[b"retries"]:
                 raise Postponed(reason)
             if not may_fail:
@@ -209,17 +219,15 @@ class AttemptLocks(Custodian):
         with self._mutex:
             self._ended = True
             kept, self._holds = self._kept(), {}
-            Custodian.current = None
+            if Custodian.of_process is self:
+                Custodian.of_process = None
         self._unmark()
         for hold in kept:
             released = False
             with suppress(RaftkvError):
                 released = self._client_of(hold).client().run(hold.command("RAFTKV.LOCK.RELEASE"))
-            if released:
-                hold.lease.keep_as_spare()
-            else:
-                hold.lease.revoke_in_background()
-        for other in self._others.values():
+            hold.change_lease(KeptLease.keep_as_spare if released else KeptLease.revoke_in_background)
+        for other in [*self._others.values()]:
             other.close()
 
     def _client_of(self, hold: _Hold) -> OwnClient:

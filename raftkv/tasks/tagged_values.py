@@ -11,7 +11,7 @@ from datetime import timezone
 from enum import Enum
 from time import monotonic
 from typing import Any, Final
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 from msgspec import msgpack
 
@@ -32,6 +32,7 @@ _EXTENSION: Final = ord("!")
 _SINCE_VERSION: Final = 10
 
 _upgraded: Final[WeakSet[Backend]] = WeakSet()
+_ask_again_s: Final[WeakKeyDictionary[Backend, float]] = WeakKeyDictionary()
 
 
 def encode(split: object, converted: list[Leaf]) -> bytes:
@@ -85,3 +86,13 @@ async def require_version(backend: Backend) -> None:
             if monotonic() > end_s:
                 raise
             await backend.sleep(RETRY_S)
+
+
+async def is_upgraded(backend: Backend) -> bool:
+    """Return whether `require_version` passes. A cluster that is held back is asked only every few seconds."""
+    if monotonic() >= _ask_again_s.get(backend, 0):
+        try:
+            await require_version(backend)
+        except InvalidArguments:
+            _ask_again_s[backend] = monotonic() + DEFAULT_TIMEOUT_S
+    return backend in _upgraded

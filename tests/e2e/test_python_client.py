@@ -190,9 +190,8 @@ def test_a_request_that_no_node_accepts_is_an_error(cluster: Cluster) -> None:
             client.set("big", b"x" * (33 << 20))
         assert many.value.definite
         assert large.value.definite
-        with pytest.raises(ReplyError), client.transaction("n") as transaction:
-            for _ in range(33):
-                transaction.set("many", bytes(1 << 20))
+        with pytest.raises(ReplyError):
+            client.transact(lambda t: [t.set("many", bytes(1 << 20)) for _ in range(33)], "n")
         assert client.exists("l", "big") == 0
         assert client.incr("n") == 2
         assert client.get("many") is None

@@ -123,8 +123,7 @@ def test_a_pipeline_may_discard_reads_and_the_writes_of_a_failed_block(cluster):
     with cluster.client.pipeline() as pipeline:
         pipeline.set("unsent", 1).take()
         pipeline.get("unsent")
-    with pytest.raises(KeyError), pipeline:
-        pipeline.set("unsent", 1)
+    with pytest.raises(KeyError), pipeline.set("unsent", 1):
         raise KeyError
     assert (pipeline.execute(), cluster.client.exists("unsent")) == ([], 0)
 
@@ -207,7 +206,7 @@ def test_work_that_outlives_its_attempt_cannot_lose_a_task_or_a_write(tasks, fai
 def test_a_worker_logs_to_its_own_logger(caplog):
     """Programs configure it by that name."""
     pool = Pool("sample:tasks", 1, None, None)
-    pool.note_ready()
+    pool.has_started = True
     with caplog.at_level("ERROR", "raftkv.worker"), mock.patch("structlog.is_configured", return_value=False):
         pool.start_failed("no memory")
     assert [record.name for record in caplog.records] == ["raftkv.worker"]

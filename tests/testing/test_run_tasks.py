@@ -445,3 +445,16 @@ def test_a_wrong_call_is_refused(cluster, tasks):
     tasks.task(name="nested")(lambda: cluster.run_tasks(tasks)).enqueue()
     with pytest.raises(raftkv.InvalidRequest, match="already running"):
         cluster.run_tasks(tasks)
+
+
+@long
+@pytest.mark.parametrize(("new", "expected"), [({"limit": 1, "per": 60}, 1), ({"limit": 4, "per": 60}, 4), ({}, 5)])
+def test_the_workers_limit_holds_for_waiting_calls_that_have_none_of_their_own(cluster, tasks, new, expected):
+    old = tasks.task(name="call", limit=2, per=3600)(lambda: None)
+    cluster.run_tasks(tasks)
+    for _ in range(5):
+        old.options(limit_key="paid").enqueue()
+        old.options(limit=3).enqueue()
+    release = raftkv.Tasks(cluster.client)
+    release.task(name="call", **new)(lambda: None)
+    assert len(cluster.run_tasks(release)) == expected + 3
