@@ -5,6 +5,7 @@ Their items are the stored (field, value) pairs, with None for a deletion. `Feed
 """
 
 import math
+from collections.abc import Iterable
 from time import monotonic
 from typing import Any, Final
 
@@ -12,13 +13,22 @@ from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.pipeline import CommandQueue
 from raftkv.client.replies import as_integer, as_is
 from raftkv.coordination.backend import Backend, waiting
-from raftkv.errors import ChangesMissed, HistoryCompacted, ReplyError, Unavailable, Uncertain
+from raftkv.errors import ChangesMissed, HistoryCompacted, InvalidRequest, ReplyError, Unavailable, Uncertain
+from raftkv.objects.dict_keys import to_key
 
 RENEW_SECONDS: Final = 600.0
 """How often a watch or an index asks for its feed again. The cluster keeps a feed for an hour."""
 _PAGE_ITEMS: Final = 1_000
 _PAGES_BETWEEN_FOLDS: Final = 4
 """A long scan also follows the feed, which would otherwise drop the changes since its beginning."""
+
+
+def _is_key(field: bytes) -> bool:
+    try:
+        to_key(field)
+    except InvalidRequest:
+        return False
+    return True
 
 
 class FeedCursor:
@@ -32,6 +42,8 @@ class FeedCursor:
         """Whether the next items come from `catch_up`, and not from a `request`."""
         self.has_reported_all = False
         """Whether the latest items came from a read of the whole hash."""
+        self.skips_foreign_fields = False
+        """Whether to leave out the fields that another program has written, and that no key of a dict has."""
 
     async def start(self, backend: Backend) -> list[Any]:
         """See `Cursor`."""
@@ -69,7 +81,10 @@ class FeedCursor:
     def advance(self, reply: Any) -> list[Any]:
         """See `Cursor`."""
         self._position, changes = reply
-        return list(changes)
+        return self._reported(changes)
+
+    def _reported(self, items: Iterable[Any]) -> list[Any]:
+        return [item for item in items if _is_key(item[0])] if self.skips_foreign_fields else list(items)
 
     async def after_gap(self, backend: Backend) -> None:
         """Leave a position that the feed no longer has."""
@@ -176,7 +191,7 @@ class CatchingUpCursor(FeedCursor):
         """Repeating unchanged items could take a slow callback so long that the feed has the next gap."""
         known, self._known = self._known, {field: hash(stored) for field, stored in copy.items()}
         items = [item for item in copy.items() if self._reports_all or known.get(item[0]) != hash(item[1])]
-        return [*((field, None) for field in known if field not in copy), *items]
+        return self._reported([*((field, None) for field in known if field not in copy), *items])
 
     async def _fold(self, backend: Backend, copy: dict[bytes, bytes], limit_s: float) -> bool:
         """Apply a page of the feed to `copy`. Return whether that led to a state which the hash had during the call."""

@@ -9,8 +9,8 @@ from raftkv.objects.dict_keys import to_key
 from raftkv.objects.values.json_values import FULL_DATA, JsonValues, Value
 
 _BULK_ADVICE: Final = (
-    "undecodable() lists such items, and skip_undecodable=True leaves them out of copy(), items(), scan(), at() "
-    "and index()"
+    "undecodable() lists such items, and skip_undecodable=True leaves them out of copy(), items(), scan(), at(), "
+    "index() and watch()"
 )
 
 

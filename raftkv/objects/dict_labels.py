@@ -1,9 +1,10 @@
-"""`Labels`: the table of a dict's index. It maps each hash field to a label, and each label to its fields."""
+"""`Labels`: the table of a dict's index. It maps each hash field to its labels, and each label to its fields."""
 
 from bisect import bisect_left
 from collections.abc import Collection, Hashable, Iterator
 from contextlib import suppress
 from functools import cmp_to_key
+from itertools import repeat
 from operator import lt
 from typing import Any
 
@@ -15,7 +16,7 @@ class Labels:
     """The labels of the fields that have one. Equal labels share one object, which saves memory."""
 
     def __init__(self) -> None:
-        self.of_field: dict[bytes, Any] = {}
+        self._of_field: dict[bytes, Any] = {}
         self._groups: dict[Any, bytes | set[bytes]] = {}
         """By label: its only field, or its fields."""
         self._order: list[Any] | None = None
@@ -30,8 +31,8 @@ class Labels:
         """Return the number of fields for each label."""
         return {label: 1 if isinstance(group, bytes) else len(group) for label, group in self._groups.items()}
 
-    def between(self, start: Any, stop: Any) -> Iterator[bytes]:
-        """Yield the fields with ``start <= label < stop`` in the order of their labels. None is no bound."""
+    def between(self, start: Any, stop: Any) -> Iterator[tuple[bytes, Any]]:
+        """Yield the fields with ``start <= label < stop`` and their labels, in the order of those. None is no bound."""
         if self._order is None:
             self._order = self._sorted()
         order = self._order
@@ -41,7 +42,7 @@ class Labels:
         except TypeError as error:
             raise InvalidArguments(f"start and stop must be comparable with the labels: {error}") from None
         for position in range(first, end):
-            yield from self.fields(order[position])
+            yield from zip(self.fields(order[position]), repeat(order[position]))
 
     def _sorted(self) -> list[Any]:
         """`sorted` raises no error for NaN or for sets, so the result is checked."""
@@ -59,16 +60,17 @@ class Labels:
 
     def put(self, field: bytes, label: Hashable) -> None:
         """Give `field` the `label`, or with None remove it."""
-        old = self.of_field.get(field)
+        old = self._of_field.get(field)
         if old is not None:
             if label is not None and label == old:
                 return
+            del self._of_field[field]
             self._remove(field, old)
         if label is not None:
+            self._of_field[field] = self._of_field[next(iter(others))] if (others := self.fields(label)) else label
             self._add(field, label)
 
     def _remove(self, field: bytes, label: Any) -> None:
-        del self.of_field[field]
         group = self._groups[label]
         if not isinstance(group, bytes) and len(group) > 1:
             group.remove(field)
@@ -80,13 +82,12 @@ class Labels:
     def _add(self, field: bytes, label: Any) -> None:
         group = self._groups.get(label)
         if group is None:
-            self._groups[label], self.of_field[field] = field, label
+            self._groups[label] = field
             self._insert_in_order(label)
-            return
-        if isinstance(group, bytes):
-            group = self._groups[label] = {group}
-        self.of_field[field] = self.of_field[next(iter(group))]
-        group.add(field)
+        elif isinstance(group, bytes):
+            self._groups[label] = {group, field}
+        else:
+            group.add(field)
 
     def _insert_in_order(self, label: Any) -> None:
         order, self._order = self._order, None
@@ -95,6 +96,28 @@ class Labels:
                 order.insert(position := bisect_left(order, label), label)
                 if _ascends(order[max(position - 1, 0) : position + 2]):
                     self._order = order
+
+
+class ManyLabels(Labels):
+    """Like `Labels`, but `put` takes a frozenset of labels."""
+
+    def between(self, start: Any, stop: Any) -> Iterator[tuple[bytes, Any]]:
+        """Yield each field only once, with its lowest label between the bounds."""
+        seen = set()
+        for field, label in super().between(start, stop):
+            if field not in seen:
+                seen.add(field)
+                yield field, label
+
+    def put(self, field: bytes, label: Any) -> None:
+        """Give `field` each label in the set `label`, and no other."""
+        old, new = frozenset(self._of_field.pop(field, ())), label or frozenset()
+        for one in old - new:
+            self._remove(field, one)
+        for one in new - old:
+            self._add(field, one)
+        if new:
+            self._of_field[field] = tuple(new)  # a set takes four times the memory
 
 
 def _ascends(labels: list[Any]) -> bool:

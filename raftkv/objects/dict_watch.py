@@ -36,7 +36,7 @@ class Change[Value]:
     Attributes:
         key: The key.
         value: Its new value, or None if it was deleted.
-        deleted: Whether the key was deleted or has expired.
+        deleted: Whether the key was deleted or has expired, or `skip_undecodable` hides its new value.
     """
 
     key: Any
@@ -67,8 +67,9 @@ class _DictWatch[Value]:
     close: Callable[[], None]
     _dismissed = False
 
-    def __init__(self, backend: Any, feed: FeedCursor, json: DictValues[Value], timeout: float | None) -> None:
+    def __init__(self, backend: Any, feed: FeedCursor, json: DictValues[Value], timeout: float | None, skips: bool) -> None:
         self._json, self._feed = json, feed
+        self._skips = feed.skips_foreign_fields = skips
         self._held_node = backend.node
         backend = backend.for_own_threads()  # a listener's thread outlasts `dismiss`
         super().__init__(backend, self._feed, timeout)  # type: ignore[call-arg]  # the next base is a watch
@@ -120,14 +121,19 @@ class _DictWatch[Value]:
     def _take(self) -> Change[Value]:
         field, stored = self._items.popleft()
         key = self._json.key(field, stored)
-        return Change(key, None if stored is None else self._json.read(field, stored), stored is None)
+        try:
+            return Change(key, None if stored is None else self._json.read(field, stored), stored is None)
+        except Undecodable:
+            if not self._skips:
+                raise
+            return Change(key, None, True)
 
 
 class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
     """The iterator that `ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None) -> None:
-        super().__init__(ThreadBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout)
+    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None, skips: bool) -> None:
+        super().__init__(ThreadBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout, skips)
 
     def __next__(self) -> Change[Value]:
         try:
@@ -139,8 +145,10 @@ class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
 class AsyncDictWatch(_DictWatch[Value], AsyncWatch[Change[Value]]):
     """The iterator that `raftkv.aio.ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None) -> None:
-        super().__init__(AsyncBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout)
+    _goes_first = False  # its start may read the whole dict
+
+    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None, skips: bool) -> None:
+        super().__init__(AsyncBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout, skips)
 
     async def __anext__(self) -> Change[Value]:
         try:

@@ -6,12 +6,12 @@ import pytest
 
 from raftkv import ReplicatedDict
 from raftkv.client import outside_writes
-from raftkv.objects import dict_feed, set_aside
+from raftkv.objects import dict_feed, dict_index, set_aside
 from raftkv.objects.values.json_values import JsonValues
 from raftkv.server import waiting
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects import test_cancelled_pops, test_cut_off, test_dict_mirrors, test_undecodable, test_unknown_fields
+from tests.objects import test_cancelled_pops, test_cut_off, test_dict_index, test_dict_mirrors, test_undecodable, test_unknown_fields
 from tests.objects.conftest import node_at
 from tests.objects.transactions import test_mistakes
 
@@ -68,6 +68,23 @@ def a_scan_is_reported_without_the_changes_during_it(patch: pytest.MonkeyPatch) 
         return True
 
     patch.setattr(dict_feed.CatchingUpCursor, "_fold", fold_nothing)
+
+
+def index_queries_see_earlier_writes() -> None:
+    with node_at(None) as node:
+        test_dict_index.catch_ups_of(node, ReplicatedDict(node, "items"), [False])
+
+
+@plant("read-index-scope", by=Checks((index_queries_see_earlier_writes,), "missed an earlier write"))
+def an_index_query_shares_an_earlier_catch_up(patch: pytest.MonkeyPatch) -> None:
+    """A catch-up counts from its end, so a query that was called meanwhile misses its own program's write."""
+    catch_up = dict_index.IndexOperations._catch_up
+
+    async def count_from_the_end(index, state, consistent):
+        patch.setattr(index, "_tickets", iter(range(-1, -9, -1)))
+        return await catch_up(index, state, consistent)
+
+    patch.setattr(dict_index.IndexOperations, "_catch_up", count_from_the_end)
 
 
 _CUT_OFF = test_cut_off.test_a_node_is_cut_off_if_a_majority_has_long_been_out_of_reach

@@ -193,7 +193,7 @@ def test_a_list_has_methods_for_its_indices(node: Node) -> None:
         await values.extend([1, 2])
         await values.set(0, "one")
         assert (await values.get(0), await values.get(-1), [value async for value in values]) == ("one", 2, ["one", 2])
-        assert await values.length() == 2
+        assert (await values.length(), await values.get(slice(-1, None)), await values.get(slice(5, 9))) == (2, [2], [])
         for act in (values.get(2), values.set(2, 0)):
             with pytest.raises(IndexError):
                 await act

@@ -66,6 +66,85 @@ def test_queries_agree_with_the_dict_after_random_writes(node, client, items, mo
         assert [*index.range(start, stop, limit=3).values()] == sorted(between.values())[:3]
 
 
+def test_an_index_with_many_labels_agrees_with_the_dict(items):
+    random, index = Random(2), items.index(same, many=True)
+    for _ in range(scaled(200)):
+        key = random.choice("abcde")
+        if random.random() < 0.2:
+            items.pop(key, None)
+        else:
+            items[key] = random.choice([None, *(random.choices([None, *range(6)], k=size) for size in range(5))])
+        labels = {key: set(value or ()) - {None} for key, value in items.copy().items()}
+        label, start = random.choices(range(6), k=2)
+        lowest = {key: min(above) for key in labels if (above := labels[key] - set(range(start)))}
+        assert index.counts() == Counter(one for key in labels for one in labels[key])
+        assert index.find(label).keys() == {key for key in labels if label in labels[key]}
+        assert index.range(start).keys() == lowest.keys()
+        assert [lowest[key] for key in index.range(start, limit=2)] == sorted(lowest.values())[:2]
+
+
+@pytest.mark.parametrize("bad", ["text", b"bytes", 0, [[]]])
+def test_many_labels_must_be_an_iterable_that_is_no_string(items, bad):
+    items["culprit"] = bad
+    with pytest.raises(TypeError) as raised:
+        items.index(same, many=True).counts()
+    assert "'culprit'" in raised.value.__notes__[0]
+
+
+def catch_ups_of(node, items, consistent):
+    """Make one query for each of `consistent` while an earlier one is under way, and return the later catch-ups."""
+
+    async def main():
+        index, caught_up, resume = aio.ReplicatedDict(node, items.name).index(same), [], asyncio.Event()
+        catch_up = index._catch_up
+
+        async def pause_afterwards(state, is_consistent):
+            is_current = await catch_up(state, is_consistent)
+            caught_up.append(is_consistent)
+            await resume.wait()
+            return is_current
+
+        index._catch_up = pause_afterwards
+        first = asyncio.create_task(index.find(1, consistent=True))
+        while not caught_up:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        items["a"] = 1
+        later = asyncio.gather(*(index.find(1, consistent=one) for one in consistent))
+        await asyncio.sleep(0)
+        resume.set()
+        assert (await first, await later) == ({}, [{"a": 1}] * len(consistent)), "a query missed an earlier write"
+        return caught_up[1:]
+
+    return asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("consistent", "catch_ups"), [([False] * 9, [False]), ([True, False, True], [True]), ([False, True], [False, True])]
+)
+def test_queries_share_a_catch_up_that_began_later_and_is_as_consistent(node, items, consistent, catch_ups):
+    assert catch_ups_of(node, items, consistent) == catch_ups
+
+
+def test_a_local_query_scans_without_a_feed_until_the_dict_changes(items, monkeypatch):
+    async def refuse(*arguments):
+        raise raftkv.Unavailable("no majority")
+
+    items["a"], seen = 1, []
+    index = items.index(lambda value: seen.append(value) or value)
+    with monkeypatch.context() as patch:
+        patch.setattr(dict_index.IndexOperations, "_track", refuse)
+        with pytest.raises(raftkv.Unavailable):
+            index.counts(consistent=True)
+        assert (index.counts(), index.counts(), seen) == ({1: 1}, {1: 1}, [1])
+        items["a"] = 2
+        assert index.counts() == {2: 1}
+    items["b"] = 3
+    assert index.counts() == {2: 1, 3: 1}
+    seen.clear()
+    items["c"] = 4
+    assert (len(index.counts()), seen) == (3, [4])
+
+
 def test_a_later_query_reads_only_the_changes_and_its_result(items):
     items.update(a=1, b=2, c=3)
     seen = []

@@ -46,6 +46,33 @@ def test_a_watch_begins_with_all_items_and_repeats_them_after_a_gap(node, items)
         assert until_synced(watch) == {"a": None, "e": None}
 
 
+def test_a_watch_that_skips_undecodable_items_reports_them_as_deleted(node, items):
+    node.client.hset(items.name, mapping={"a": "1", "b": '"text"', "c": "3", b"no key\xfe": "4"})
+    called = queue.SimpleQueue()
+    with items.watch(initial=True, skip_undecodable=True) as watch, items.on_change(called.put, skip_undecodable=True):
+        assert until_synced(watch) == {"a": 1, "b": None, "c": 3}
+        node.client.hset(items.name, mapping={b"no key\xfe": "5", "c": "[]"})
+        assert watch.get(DEADLINE_SECONDS) == called.get(timeout=DEADLINE_SECONDS) == Change("c", None, True)
+
+
+def test_a_starting_watch_delays_no_lock(node, items, monkeypatch):
+    async def main():
+        resume = asyncio.Event()
+
+        async def slow_start(*arguments):
+            await resume.wait()
+            return []
+
+        monkeypatch.setattr(dict_feed.CatchingUpCursor, "start", slow_start)
+        watch = aio.ReplicatedDict(node, items.name).watch(initial=True)
+        async with asyncio.timeout(DEADLINE_SECONDS), aio.Lock(node, "lock"):
+            assert not watch.synced
+        resume.set()
+        (await watch).close()
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_the_initial_items_are_of_one_moment_beside_a_writer(node, items, monkeypatch, is_replaced):
     """A write of all items follows most requests of the watch, and spans two pages of the feed."""
