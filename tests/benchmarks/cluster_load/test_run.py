@@ -118,6 +118,11 @@ def test_the_load_follows_a_split(tmp_path):
         assert [cluster.call(name, "KEYS", "raftkv-bench:*") for name in cluster.names] == [[], []]
 
 
+def test_a_node_counts_once_under_two_addresses(tmp_path):
+    with Cluster(tmp_path, 1) as cluster, tunnel(Address.of(cluster.address("n1"))) as other:
+        assert len(run_steps(f"raftkv://{other},{cluster.address('n1')}", duration_s=0.1, keys=5).servers) == 1
+
+
 def test_a_sharded_cluster_is_loaded_through_tunnels(tmp_path):
     """The slot map names none of the given addresses. A group without a tunnel is named, and a quick run still works."""
     with ShardedCluster(tmp_path) as cluster, ExitStack() as stack:
