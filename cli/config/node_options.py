@@ -24,6 +24,8 @@ from raftkv_cli.config.options import ListSetting, Setting
 from raftkv_cli.config.value_types import ExplainedRange, Milliseconds, PathOrUrlType, Size, UserPath
 
 _OWNERS: Final = (NodeSettings, Limits, Tuning)
+_HELP_FOR_OPERATORS: Final = {"cluster": "The nodes to contact: the name and the peer address of each member."}
+"""For a command that uses a node's setting to reach the nodes."""
 
 
 def type_of(field: UserField) -> click.ParamType[Any]:
@@ -72,7 +74,7 @@ def node_options[Function: Callable[..., Any]](
                     cls=ListSetting if field.type == dict[str, Address] else Setting,
                     type=type_of(field),
                     show_default=default not in (None, False),
-                    help=field.about.help,
+                    help=_HELP_FOR_OPERATORS.get(field.name, field.about.help) if only else field.about.help,
                     required_label=required_label,
                     **({"required": True} if default is MISSING else {"default": default}),
                 )

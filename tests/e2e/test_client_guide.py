@@ -16,10 +16,10 @@ NODES = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
 @pytest.mark.harmless
 @pytest.mark.parametrize("page", ["docs/start.md", "docs/guides/python-client.md", "docs/guides/scripts.md"])
 def test_the_examples_of_the_guide_run(cluster: Cluster, tmp_path: Path, page: str) -> None:
-    """The blocks run in order and their assertions hold. Only the addresses and the length of one loop are changed."""
-    text = (ROOT / page).read_text(encoding="utf-8").replace("range(1, 20_001)", "range(1, 21)")
+    """The blocks run in order and their assertions hold. Only the addresses are changed."""
+    text = (ROOT / page).read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    # An embedded node takes the default ports, so test_first_day.py runs that block.
+    # test_first_day.py runs the block with an embedded node.
     blocks = [block for block in blocks if "with raftkv.Node(" not in block]
     assert NODES in "".join(blocks)
     port = cluster.address(cluster.names[0]).rpartition(":")[2]

@@ -18,7 +18,7 @@ ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-ch
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("extent", ["short", pytest.param("whole", marks=pytest.mark.exhaustive)])
 def test_a_reader_follows_the_start_page_and_the_readme(tmp_path, extent):
-    """Every block runs, except for `pip` and `make`. The short run has a shorter loop and no benchmark."""
+    """Every block runs, except for `pip` and `make`. The short run has no benchmark."""
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"], "/usr/sbin"])
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
     environment |= {"PATH": path, "TMPDIR": str(tmp_path)}
@@ -29,7 +29,7 @@ def test_a_reader_follows_the_start_page_and_the_readme(tmp_path, extent):
     for page in pages:
         text = re.sub(r"(?m)^(pip|make) .*\n", "", page.read_text(encoding="utf-8"))
         if extent == "short":
-            text = re.sub(r"(?m)^\S*raftkv bench .*\n", "", text).replace("20_001", "2_001")
+            text = re.sub(r"(?m)^\S*raftkv bench .*\n", "", text)
         if not shutil.which("redis-cli"):
             text = re.sub(r"(?m)^redis-cli .*# or: ", "", text)
         (tmp_path / page.name).write_text(text.replace("/tmp/raftkv", "cluster"), encoding="utf-8")

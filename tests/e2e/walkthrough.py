@@ -5,7 +5,6 @@ It uses the default ports and leaves processes running, so it must be the first 
 
 import os
 import re
-import signal
 import subprocess
 import sys
 import threading
@@ -38,13 +37,12 @@ class Reader:
         self.output = ""
 
     def python(self, block):
-        program = subprocess.Popen([sys.executable, "-c", block])
-        if "for expected in" not in block:
-            assert program.wait(DEADLINE_S) == 0
-            return
-        wait_for("raftkv get visits")
-        program.send_signal(signal.SIGSTOP)  # so that it cannot finish while the reader looks for the leader
-        self.counter = program
+        subprocess.run([sys.executable, "-c", block], check=True, timeout=DEADLINE_S)
+
+    def python3(self, block):
+        """Start the counting program, which runs until it is stopped."""
+        self.counter = subprocess.Popen([sys.executable, "-c", block], stdout=subprocess.PIPE, text=True)
+        assert self.counter.stdout.readline()
 
     def console(self, block):
         for command, shown in re.findall(r"(?m)^\$ (.*)\n((?:(?!\$ ).*\n)*)", block):
@@ -67,9 +65,11 @@ class Reader:
 
     def kill_leader(self, command):
         pid = re.search(r"(?m)^\W*n\d\W+leader\s+(\d+)", self.output)[1]
-        self.counter.send_signal(signal.SIGCONT)
         run(command.replace("PID", pid))
-        assert self.counter.wait(DEADLINE_S) == 0
+        at_the_kill = int(run("raftkv get visits --timeout 60"))
+        assert any(int(line.split()[0]) > at_the_kill for line in self.counter.stdout)
+        self.counter.terminate()
+        self.counter.wait(DEADLINE_S)
 
 
 if __name__ == "__main__":

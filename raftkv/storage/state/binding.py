@@ -19,6 +19,7 @@ def require_rocksdb() -> None:
         raise InvalidSettings("a node needs the package rocksdict; install raftkv again, with its dependencies")
     raise InvalidSettings(
         f"Python {major}.{minor} cannot run a node or open its data, because the package rocksdict (RocksDB) is not "
-        f"available for it. Use Python 3.14 for this: run `python3.14 -m venv .venv`, and install raftkv there. "
+        f"available for it. Use Python 3.14 for this: run `python3.14 -m venv .venv-3.14`, or `uv venv --seed "
+        f"--python 3.14 .venv-3.14` if it is not installed. Then run `. .venv-3.14/bin/activate`, and install raftkv. "
         f"Programs on {major}.{minor} can connect as clients"
     )
