@@ -23,7 +23,13 @@ from raftkv.client.replies import as_integer
 from raftkv.errors import RaftkvError, ReplyError, Uncertain
 from raftkv.support.slots import routing_slot
 from raftkv.support.text.streams import as_utf8
-from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import (
+    database_option,
+    open_client,
+    read_only_option,
+    server_option,
+    timeout_option,
+)
 from raftkv_cli.config.value_types import Milliseconds, WholeSeconds
 from raftkv_cli.data.display import text_lines
 from raftkv_cli.output import print_json, write_result
@@ -64,6 +70,7 @@ _registry_option = click.option(
 @click.option("--prefix", is_flag=True, help="Print every key that starts with KEY, and its value.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per key, as `raftkv export` does.")
 @_registry_option
+@read_only_option
 @server_option
 @database_option
 @timeout_option
@@ -258,6 +265,7 @@ def incr(key: bytes, by: int, admin: Admin, timeout: float | None) -> None:
     metavar="N",
     help="Approximate number of keys to examine per page.  [default: 10 for the first, then 1000]",
 )
+@read_only_option
 @server_option
 @database_option
 @timeout_option
@@ -281,6 +289,7 @@ def scan(match: bytes | None, kind: str | None, count: int | None, admin: Admin,
 @click.command()
 @click.argument("prefix", type=BYTES, default="")
 @_registry_option
+@read_only_option
 @server_option
 @database_option
 @timeout_option

@@ -17,7 +17,13 @@ from raftkv.tasks import Tasks
 from raftkv.tasks.backlog import read_backlog
 from raftkv.tasks.handle import State
 from raftkv_cli.commands.keys import NegativeResult
-from raftkv_cli.config.server_option import database_option, open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import (
+    database_option,
+    open_client,
+    read_only_option,
+    server_option,
+    timeout_option,
+)
 from raftkv_cli.output import json_option, print_json, print_line, print_table, write_result
 
 
@@ -67,6 +73,7 @@ def _shown(value: object) -> object:
 @click.option("--limit", type=click.IntRange(1), default=100, show_default=True, metavar="N", help="List at most N.")
 @click.option("--after", default="", metavar="ID", help="Start after this id, to get the next page.")
 @json_option
+@read_only_option
 @server_option
 @database_option
 @timeout_option
@@ -87,6 +94,7 @@ def list_tasks(as_json: bool, admin: Admin, timeout: float | None, limit: int, *
 
 @tasks.command()
 @json_option
+@read_only_option
 @server_option
 @database_option
 @timeout_option
@@ -104,6 +112,7 @@ def counts(as_json: bool, admin: Admin, timeout: float | None) -> None:
 @tasks.command()
 @click.argument("task_id", metavar="ID")
 @json_option
+@read_only_option
 @server_option
 @database_option
 @timeout_option

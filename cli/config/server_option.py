@@ -22,6 +22,7 @@ from raftkv.client import Client
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import DATABASES, LONGEST_TIMEOUT_S, UNIX_SCHEME, Address, Settings
 from raftkv.errors import InvalidSettings, ReplyError
+from raftkv.support.text.files import expand_path
 from raftkv.tls.client import url_options
 from raftkv.tls.contexts import new_context, present, trust
 from raftkv_cli.config.default_server import development_nodes
@@ -33,6 +34,8 @@ from raftkv_cli.hints import Connection, options_for, remember_connection, shell
 from raftkv_cli.reporter import TerminalReporter
 
 DEFAULT_SERVER = "127.0.0.1:7001"
+_OPEN_S = 3600.0
+"""How long --read-only may take to apply the log of a killed node."""
 _PROBE_S = 0.2
 """How long the choice of a hint waits for a node. It is short, because the command's timeout has already passed."""
 
@@ -43,6 +46,8 @@ class ServersType(click.ParamType[str]):
     name = "host:port,…"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if ctx is not None and ctx.params.get("read_only"):
+            return str(value)
         try:
             servers = with_socket(str(value))
             client_settings(servers)
@@ -67,6 +72,29 @@ def server_option[Function: Callable[..., Any]](function: Function) -> Function:
     return decorator(login_options(tls_options(_pass_admin(config_option(function)))))
 
 
+read_only_option = click.option(
+    "--read-only",
+    is_flag=True,
+    is_eager=True,
+    help="Read the data directory of a stopped node, given as --server. This changes nothing, and needs no login.",
+)
+"""For a command with `server_option` that can work without writing."""
+
+
+def _read_only_admin(context: click.Context) -> Admin:
+    """Serve the directory in --server from this process, until the command ends."""
+    from raftkv import Node
+
+    if _is_default():
+        raise click.UsageError("--read-only needs --server with the data directory of a stopped node")
+    directory = expand_path(context.params["server"])
+    connection = Connection(context.params, lambda db: f"--server {shell_word(directory)} --read-only")
+    remember_connection(connection)
+    return Admin(
+        context.with_resource(Node(directory, read_only=True, timeout=_OPEN_S)).url, TerminalReporter(connection)
+    )
+
+
 def _pass_admin[Function: Callable[..., Any]](function: Function) -> Function:
     """Turn the argument `server` into `admin`.
 
@@ -74,7 +102,9 @@ def _pass_admin[Function: Callable[..., Any]](function: Function) -> Function:
     """
 
     @functools.wraps(function)
-    def merged(*args: Any, server: str, **rest: Any) -> Any:
+    def merged(*args: Any, server: str, read_only: bool = False, **rest: Any) -> Any:
+        if read_only:
+            return function(*args, admin=_read_only_admin(click.get_current_context()), **rest)
         if _is_default() and _first_listening(Admin(server)) is None:
             server = with_failover(Admin(server)).servers
         context = click.get_current_context()
@@ -212,10 +242,19 @@ def with_hint(admin: Admin) -> Iterator[None]:
     except Unavailable as error:
         address = _first_listening(admin)
         if address is None:
-            raise Unavailable(f"{error}; {SERVER_HINT}") from error
+            raise Unavailable(f"{error}; {_hint_without_node(admin)}") from error
         if _rejects_connections(address, admin.settings):  # `status` would be rejected too
             raise
         raise Unavailable(f"{error}; {admin.status_advice()}") from error
+
+
+def _hint_without_node(admin: Admin) -> str:
+    if not admin.settings.addresses[0].is_socket:
+        return SERVER_HINT
+    context = click.get_current_context(silent=True)
+    if context is not None and "read_only" in context.params:
+        return "start the program that embeds the node, or add --read-only to read the data of a stopped node"
+    return "start the program that embeds the node, or give the node's client address as --server"
 
 
 def _first_listening(admin: Admin) -> Address | None:

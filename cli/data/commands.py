@@ -23,7 +23,7 @@ from raftkv.admin.transfer.snapshot import Snapshot
 from raftkv.client.url import LONGEST_TIMEOUT_S
 from raftkv.errors import ReplyError
 from raftkv.support.slots import HOME_SLOT, SLOTS
-from raftkv_cli.config.server_option import open_client, server_option
+from raftkv_cli.config.server_option import open_client, read_only_option, server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.data.export_steps import db_option, export_options, export_to
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
@@ -40,6 +40,7 @@ _timeout_option = partial(
 @export_options
 @click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
 @click.option("--without", multiple=True, metavar="GROUP", help="Leave out a group that is lost. Repeatable.")
+@read_only_option
 @_timeout_option(default=15.0, help="How long to wait for a leader, or for a silent node.")
 @server_option
 def export(

@@ -16,7 +16,7 @@ import click
 from raftkv.admin.cluster import Admin
 from raftkv.support.text.terminal import printable
 from raftkv_cli.commands.keys import NegativeResult
-from raftkv_cli.config.server_option import open_client, server_option, timeout_option
+from raftkv_cli.config.server_option import open_client, read_only_option, server_option, timeout_option
 from raftkv_cli.fs import transfers
 from raftkv_cli.output import json_option, print_json, print_table
 
@@ -97,6 +97,7 @@ def fs() -> None:
 @recursive_option
 @checkpoint_option
 @json_option
+@read_only_option
 @connection_options
 def ls(paths: Sequence[str], is_long: bool, recursive: bool, as_json: bool, **connection: Any) -> None:
     """List directories, by default the root. The names of directories end with a slash."""
@@ -145,6 +146,7 @@ def put(sources: Sequence[str], target: str, recursive: bool, progress: bool | N
 @recursive_option
 @checkpoint_option
 @progress_option
+@read_only_option
 @connection_options
 def get(sources: Sequence[str], target: str, recursive: bool, progress: bool | None, **connection: Any) -> None:
     """Download files. They are put into LOCAL if that is a directory or ends with a slash."""
@@ -158,6 +160,7 @@ def get(sources: Sequence[str], target: str, recursive: bool, progress: bool | N
 @fs.command()
 @click.argument("paths", metavar="PATH…", type=PATH, nargs=-1, required=True)
 @checkpoint_option
+@read_only_option
 @connection_options
 def cat(paths: Sequence[str], **connection: Any) -> None:
     """Write the content of files to standard output, byte for byte."""
@@ -212,6 +215,7 @@ def mv(sources: Sequence[str], target: str, **connection: Any) -> None:
 @click.argument("paths", metavar="[PATH]…", type=PATH, nargs=-1)
 @checkpoint_option
 @json_option
+@read_only_option
 @connection_options
 def du(paths: Sequence[str], as_json: bool, **connection: Any) -> None:
     """Print the bytes and the number of files at and below each path."""

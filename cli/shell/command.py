@@ -16,7 +16,14 @@ from raftkv.client import Dedicated
 from raftkv.client.dedicated_protocol import subscribed
 from raftkv.client.replies import Answer
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, ReplyError, Unavailable, Uncertain
-from raftkv_cli.config.server_option import database_option, server_option, timeout_option, with_failover, with_hint
+from raftkv_cli.config.server_option import (
+    database_option,
+    read_only_option,
+    server_option,
+    timeout_option,
+    with_failover,
+    with_hint,
+)
 from raftkv_cli.output import print_line, write_result
 from raftkv_cli.shell.arguments import ShellCommand
 from raftkv_cli.shell.batches import batches_of
@@ -241,6 +248,7 @@ def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
     show_envvar=True,
     help="Save typed commands in $XDG_STATE_HOME/raftkv/history (by default ~/.local/state/raftkv/history).",
 )
+@read_only_option
 @server_option
 @database_option
 @timeout_option

@@ -3,6 +3,8 @@
 import os
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
 from urllib.parse import unquote
 
 from raftkv.client.url import DEFAULT_TIMEOUT_S, UNIX_SCHEME, Address, Settings, in_url, parse_url, socket_url
@@ -28,7 +30,8 @@ def as_url(servers: str) -> str:
 def with_socket(servers: str) -> str:
     """Return the URL of the socket if `servers` is a data directory or a socket. Otherwise return `servers`.
 
-    A plain name is a host, unless a node has its socket in a directory of that name.
+    A plain name is a host, unless a node has its socket in a directory of that name, or has its data there and no such
+    host exists.
     """
     if "://" in servers or not servers or "\0" in servers:
         return servers
@@ -36,7 +39,24 @@ def with_socket(servers: str) -> str:
     is_path = servers.startswith(("/", ".", "~/")) or ("/" in servers and os.path.exists(path))
     if is_path and path.name == SOCKET_NAME and not os.path.isdir(path):
         return socket_url(path)
-    return socket_url(client_socket_in(path)) if is_path or os.path.exists(client_socket_in(path)) else servers
+    if is_path or os.path.exists(client_socket_in(path)) or (_has_data(path) and not _is_host(servers)):
+        return socket_url(client_socket_in(path))
+    return servers
+
+
+def _has_data(directory: Path) -> bool:
+    if not os.path.isdir(directory):
+        return False
+    from raftkv.storage.identity import IDENTITY_PATHS  # slow to import, and rarely needed
+
+    return any(os.path.exists(directory / name) for name in IDENTITY_PATHS)
+
+
+def _is_host(name: str) -> bool:
+    lookup = RESOLVER.look_up(name)
+    with suppress(OSError, UnicodeError):
+        return lookup.done.wait(LOOKUP_S) and bool(lookup.result())
+    return False
 
 
 def in_database(servers: str, db: int) -> str:

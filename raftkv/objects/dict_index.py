@@ -81,7 +81,12 @@ class IndexOperations[Value]:
     """The methods of the blocking and the asyncio index."""
 
     def __init__(
-        self, owner: Replicated, json: DictValues[Value], function: Callable[[Value], Any], skips: bool, many: bool = False
+        self,
+        owner: Replicated,
+        json: DictValues[Value],
+        function: Callable[[Value], Any],
+        skips: bool,
+        many: bool = False,
     ) -> None:
         refuse_in_view(owner._where, "index()")
         check_callback("function", function)
@@ -122,7 +127,9 @@ class IndexOperations[Value]:
         """Return the number of items for each label. See `find` for `consistent`."""
         return Counter(await self._query(Labels.counts, consistent))
 
-    async def _items(self, select: Callable[[Labels], Iterable[tuple[bytes, Any]]], consistent: bool) -> dict[Any, Value]:
+    async def _items(
+        self, select: Callable[[Labels], Iterable[tuple[bytes, Any]]], consistent: bool
+    ) -> dict[Any, Value]:
         wanted = await self._query(lambda labels: list(select(labels)), consistent)
         items, json = {}, self._json
         for start in range(0, len(wanted), PAGE_ITEMS):
@@ -302,7 +309,9 @@ class IndexOperations[Value]:
 
 def _as_set(labels: Iterable[Hashable] | None) -> frozenset[Hashable]:
     if isinstance(labels, str | bytes | bytearray):
-        raise InvalidArguments(f"with many=True, the function must return several labels; put {labels!r:.100} in a list")
+        raise InvalidArguments(
+            f"with many=True, the function must return several labels; put {labels!r:.100} in a list"
+        )
     return frozenset(() if labels is None else labels) - {None}
 
 

@@ -67,7 +67,9 @@ class _DictWatch[Value]:
     close: Callable[[], None]
     _dismissed = False
 
-    def __init__(self, backend: Any, feed: FeedCursor, json: DictValues[Value], timeout: float | None, skips: bool) -> None:
+    def __init__(
+        self, backend: Any, feed: FeedCursor, json: DictValues[Value], timeout: float | None, skips: bool
+    ) -> None:
         self._json, self._feed = json, feed
         self._skips = feed.skips_foreign_fields = skips
         self._held_node = backend.node
@@ -132,7 +134,9 @@ class _DictWatch[Value]:
 class DictWatch(_DictWatch[Value], Watch[Change[Value]]):
     """The iterator that `ReplicatedDict.watch` returns."""
 
-    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None, skips: bool) -> None:
+    def __init__(
+        self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None, skips: bool
+    ) -> None:
         super().__init__(ThreadBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout, skips)
 
     def __next__(self) -> Change[Value]:
@@ -147,7 +151,9 @@ class AsyncDictWatch(_DictWatch[Value], AsyncWatch[Change[Value]]):
 
     _goes_first = False  # its start may read the whole dict
 
-    def __init__(self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None, skips: bool) -> None:
+    def __init__(
+        self, where: Any, feed: FeedCursor, json: DictValues[Value], reconnect_timeout: float | None, skips: bool
+    ) -> None:
         super().__init__(AsyncBackend(where, "ReplicatedDict"), feed, json, reconnect_timeout, skips)
 
     async def __anext__(self) -> Change[Value]:

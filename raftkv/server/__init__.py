@@ -60,6 +60,7 @@ Operations and embedding:
 - `recovery/`: a node's part in `raftkv recover` and `raftkv backup restore`.
 - `operator_requests`: dispatches an operator's requests on the peer port. `operator_client` sends them.
 - `backup/`: full and continuous backups.
+- `read_only`: the copy of a stopped node's data that a read-only node serves.
 - `starvation`: notices that an embedding program keeps the GIL from its node.
 - `local_reads`: direct reads for the threads of an embedding program.
 """

@@ -8,35 +8,63 @@ itself, so those of them that can change are copied at once.
 import os
 import shutil
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from raftkv.errors import StorageError
-from raftkv.storage.disk import LOCK_PATH, OsDisk, OsFile, lock_for_reading, storage_error
+from raftkv.storage.disk import LOCK_PATH, OsFile, lock_for_reading, storage_error
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 
 
-@contextmanager
-def scratch_copy(original: Path, names: Collection[str]) -> Iterator[OsDisk]:
-    """Provide a copy of the entries `names` of the directory `original`. No node can start there meanwhile.
+class ScratchCopy(EphemeralDisk):
+    """A copy of the entries `names` of the directory `original`. No node can start there until `destroy`.
 
     Raises:
         DirectoryInUse: a node runs there.
         StorageError: the original cannot be read, or there is no temporary space.
     """
-    with lock_for_reading(original):
-        disk = _ScratchDisk()
-        try:
+
+    def __init__(self, original: Path, names: Collection[str]) -> None:
+        self._original = original
+        with ExitStack() as cleanup:
+            self._reading = cleanup.enter_context(lock_for_reading(original))
+            super().__init__()
+            cleanup.callback(super().destroy)
             for name in names:
                 if name != LOCK_PATH:
-                    _mirror(original.absolute() / name, disk.root / name)
-            yield disk
-        except StorageError as error:  # the operator knows only the original
-            error.args = tuple(_renamed(one, disk.root, original) for one in error.args)
+                    _mirror(original.absolute() / name, self.root / name)
+            self._cleanup = cleanup.pop_all()
+
+    def destroy(self) -> None:
+        """Delete the copy, and release the original."""
+        self._reading = []
+        self._cleanup.close()
+
+    @contextmanager
+    def destroyed_on_error(self) -> Iterator[None]:
+        """Destroy the copy if the block raises. A `StorageError` then names the original, which the operator knows."""
+        try:
+            yield
+        except BaseException as error:
+            if isinstance(error, StorageError):
+                error.args = tuple(_renamed(one, self.root, self._original) for one in error.args)
+            self.destroy()
             raise
-        finally:
-            disk.destroy()
+
+    def lock_descriptors(self) -> tuple[int, ...]:
+        return (*super().lock_descriptors(), *self._reading)
+
+    def open(self, path: str) -> OsFile:
+        location = self._resolve(path)
+        try:
+            return _LinkedFile(path, location) if location.is_symlink() else super().open(path)
+        except OSError as error:
+            raise storage_error("open", path, error) from error
+
+    @contextmanager
+    def deferred_free(self, paths: Collection[str]) -> Iterator[None]:
+        yield  # the real one would open the originals for writing
 
 
 def _renamed(text: object, copy: Path, original: Path) -> object:
@@ -65,19 +93,6 @@ def _link(source: Path, target: Path) -> None:
         target.symlink_to(source)
     except OSError:  # Windows lets only some users create links
         shutil.copyfile(source, target)
-
-
-class _ScratchDisk(EphemeralDisk):
-    def open(self, path: str) -> OsFile:
-        location = self._resolve(path)
-        try:
-            return _LinkedFile(path, location) if location.is_symlink() else super().open(path)
-        except OSError as error:
-            raise storage_error("open", path, error) from error
-
-    @contextmanager
-    def deferred_free(self, paths: Collection[str]) -> Iterator[None]:
-        yield  # the real one would open the originals for writing
 
 
 class _LinkedFile(OsFile):

@@ -68,6 +68,15 @@ def test_a_crashed_server_has_every_value_ttl_and_session(release, name, tmp_pat
             assert call(client, "INCR starts") == [start]
 
 
+@pytest.mark.parametrize("name", ["log_tail", "snapshot"])
+def test_a_crashed_server_can_be_read_without_a_start(release, name, tmp_path):
+    """Its clock stands still, so what was about to expire is still there."""
+    restore(release, name, tmp_path)
+    with raftkv.Node(tmp_path / "n1", read_only=True) as node:
+        assert (node.client.exists("brief"), node.client.hexists("hash", "brief")) == (1, True)
+        assert raftkv.ReplicatedDict(node, "absent").index(len).counts() == {}
+
+
 def test_an_embedded_node_has_its_collections_and_its_machine(release, tmp_path):
     """The machine is rebuilt from a checkpoint and later commands, with the times that they had."""
     contents = restore(release, "embedded", tmp_path)

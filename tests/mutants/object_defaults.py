@@ -1,17 +1,27 @@
 """Mutants of the rules that keep a program's mistake or an outage from giving a wrong result in its objects."""
 
 from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
-from raftkv import ReplicatedDict
+from raftkv import Node, ReplicatedDict
 from raftkv.client import outside_writes
 from raftkv.objects import dict_feed, dict_index, set_aside
 from raftkv.objects.values.json_values import JsonValues
-from raftkv.server import waiting
+from raftkv.server import server, waiting
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.objects import test_cancelled_pops, test_cut_off, test_dict_index, test_dict_mirrors, test_undecodable, test_unknown_fields
+from tests.objects import (
+    test_cancelled_pops,
+    test_cut_off,
+    test_dict_index,
+    test_dict_mirrors,
+    test_read_only,
+    test_undecodable,
+    test_unknown_fields,
+)
 from tests.objects.conftest import node_at
 from tests.objects.transactions import test_mistakes
 
@@ -109,3 +119,14 @@ def a_cancelled_pop_keeps_its_value(patch: pytest.MonkeyPatch) -> None:
         pass
 
     patch.setattr(set_aside.Aside, "_restore", restore_nothing)
+
+
+def a_read_only_node_refuses_writes() -> None:
+    with TemporaryDirectory() as place, Node(test_read_only.write_stopped_node(Path(place)), read_only=True) as reader:
+        test_read_only.test_every_way_of_writing_is_refused(reader)
+
+
+@plant("reader-changes-nothing", by=Checks((a_read_only_node_refuses_writes,), "DID NOT RAISE"))
+def a_read_only_node_trusts_its_program(patch: pytest.MonkeyPatch) -> None:
+    """The program's writes are acknowledged, and vanish with the copy."""
+    patch.setattr(server, "freeze", lambda node, clients: None)

@@ -268,7 +268,7 @@ def a_superseded_node_starts_again(patch):
 @plant("reader-changes-nothing", by=in_directory(test_offline_recover.test_showing_repairs_nothing))
 def a_reader_writes_through_its_links(patch):
     """The temporary copy opens the original files for writing."""
-    patch.delattr(scratch_copy._ScratchDisk, "open")
+    patch.delattr(scratch_copy.ScratchCopy, "open")
 
 
 @in_disaster(rules.STOPS_MAJORITY, "cut-off none")

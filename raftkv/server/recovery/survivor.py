@@ -31,7 +31,7 @@ from raftkv.server.recovery.replacement import finish_replacement, is_replaced
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import Identity, load_identity
-from raftkv.storage.scratch_copy import scratch_copy
+from raftkv.storage.scratch_copy import ScratchCopy
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.rocksdb import RocksEngine
 from raftkv.storage.wal.corrupt_log import CorruptEntry
@@ -99,13 +99,17 @@ class SurvivorData:
 
     def load(self, store: Store, progress: Progress) -> None:
         """Apply the rest of the log to `store`, which is a checkpoint of the state."""
-        machine, first, last = KvMachine(store), self.machine.applied_index, self.stored.last.index
+        self.apply(machine := KvMachine(store), self.stored.last.index, progress)
+        self.source = describe_state(self.identity, store, machine.clock_ms + machine.offsets.cluster_ms, 0)
+
+    def apply(self, machine: KvMachine, last: Index, progress: Progress) -> None:
+        """Apply the log to `machine`, up to the entry `last`."""
+        first = machine.applied_index
         while machine.applied_index < last:
             for entry in self._wal.read(machine.applied_index + 1, last, _READ_BYTES):
                 apply_up_to(machine, Record(entry.index, entry.term, entry.kind, entry.payload, 0, b""), Place(last))
                 self._clocks[entry.index] = machine.clock_ms
             progress(machine.applied_index - first, last - first)
-        self.source = describe_state(self.identity, store, machine.clock_ms + machine.offsets.cluster_ms, 0)
 
     def has_entry(self, index: Index, clock_ms: int) -> bool:
         """Return whether the loaded log has the committed entry `index`, after which the log's clock was `clock_ms`."""
@@ -137,21 +141,32 @@ def open_survivor(disk: OsDisk, identity: Identity, events: EventLogger) -> Iter
             yield SurvivorData(load_identity(disk) or identity, wal, state, machine)  # a split may have changed it
 
 
-@contextmanager
-def read_survivor(data_dir: Path, events: EventLogger) -> Iterator[SurvivorData]:
-    """Like `open_survivor`, but change nothing in `data_dir`, which may be read-only.
+def copy_of_node(data_dir: Path) -> tuple[ScratchCopy, Identity]:
+    """Return the arguments of `open_survivor` for a copy of `data_dir`, which may be read-only. The caller destroys it.
 
     Raises:
         InvalidRequest: it is not the directory of a node.
         StorageError: it is unusable, or its node is running.
     """
+    refusal = InvalidRequest(f"{data_dir} is not the data directory of a node")
+    if not data_dir.is_dir():  # a disk would create it
+        raise refusal
     names = [one for one in OsDisk(data_dir).list("") if one == INTENT_PATH or (is_replaced(one) and one != PAST_PATH)]
-    with scratch_copy(data_dir, names) as disk:
+    disk = ScratchCopy(data_dir, names)
+    with disk.destroyed_on_error():
         finish_replacement(disk)
         if (identity := load_identity(disk)) is None:
-            raise InvalidRequest(f"{data_dir} is not the data directory of a node")
-        with open_survivor(disk, identity, events) as data:
-            yield data
+            raise refusal
+    return disk, identity
+
+
+@contextmanager
+def read_survivor(data_dir: Path, events: EventLogger) -> Iterator[SurvivorData]:
+    """Like `open_survivor`, but change nothing in `data_dir`. Raises like `copy_of_node`."""
+    disk, identity = copy_of_node(data_dir)
+    with disk.destroyed_on_error(), open_survivor(disk, identity, events) as data:
+        yield data
+    disk.destroy()
 
 
 def _describe_corruption(corrupt: CorruptEntry) -> str:

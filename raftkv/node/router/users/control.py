@@ -85,6 +85,8 @@ class AccessControl:
         self.audit = Audit()
         self.restricted = False
         """Whether a client that does not log in may lack any permission."""
+        self.denial_reply: Failure | None = None
+        """Replaces the error for every missing permission, on a read-only node."""
         self.waiting: dict[Connection, None] = {}
         """The connections whose next request waits for this node to catch up."""
         self.wait_until_ms = 0

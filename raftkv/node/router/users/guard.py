@@ -140,7 +140,7 @@ class Guard:
     ) -> bool:
         """Answer a request that is not allowed, or return False if that has to wait."""
         transaction, name = connection.transaction, request[0].lower()
-        failure = reason.failure if isinstance(reason, Denial) else reason
+        failure = self._access.denial_reply or reason.failure if isinstance(reason, Denial) else reason
         if failure is LAGGING and name.decode() in _MODE_CHANGES:
             if not connection.order.idle:
                 return False
