@@ -12,7 +12,8 @@ from collections.abc import Callable, Coroutine
 from types import MethodType
 from typing import Any, Concatenate, overload
 
-from raftkv.errors import InvariantBroken
+from raftkv.client.timeouts import name_call, named
+from raftkv.errors import InvariantBroken, RaftkvError
 
 
 class BlockingOperations:
@@ -45,9 +46,13 @@ class Operation[**P, Result]:
     def __init__(self, work: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]]) -> None:
         @functools.wraps(work)
         def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> Result:
-            return run_blocking(work(self, *args, **kwargs))
+            try:
+                return run_blocking(work(self, *args, **kwargs))
+            except RaftkvError as error:
+                name_call(error, f"{work.__name__}()")
+                raise
 
-        self._work = work
+        self._work = named(work)
         self._call = call
         self.__doc__ = work.__doc__
 

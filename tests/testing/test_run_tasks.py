@@ -386,7 +386,7 @@ def test_a_commit_waits_out_the_death_of_the_leader(raftkv_cluster):
 @long
 def test_an_outage_before_the_commit_ends_the_run_with_the_tasks_name(cluster, tasks):
     tasks.task(name="outage")(lambda: cluster.kill(*cluster.nodes)).enqueue()
-    with pytest.raises(raftkv.Unavailable, match=r"(?s)within 5 s.*the task outage"):
+    with pytest.raises(raftkv.Unavailable, match=r"(?s)timed out after.*the task outage"):
         cluster.run_tasks(tasks, max_seconds=4)
 
 
