@@ -10,7 +10,9 @@ from raftkv import Node, ReplicatedDict
 from raftkv.client import outside_writes
 from raftkv.objects import dict_feed, dict_index, set_aside
 from raftkv.objects.values.json_values import JsonValues
+from raftkv.raft.types import EntryId
 from raftkv.server import server, waiting
+from raftkv.storage.wal.wal import Wal
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import (
@@ -24,6 +26,7 @@ from tests.objects import (
 )
 from tests.objects.conftest import node_at
 from tests.objects.transactions import test_mistakes
+from tests.storage.wal import test_wal
 
 
 def a_new_record_is_refused() -> None:
@@ -119,6 +122,23 @@ def a_cancelled_pop_keeps_its_value(patch: pytest.MonkeyPatch) -> None:
         pass
 
     patch.setattr(set_aside.Aside, "_restore", restore_nothing)
+
+
+def a_seal_commits_no_replaced_entry() -> None:
+    test_wal.test_a_seal_records_the_commit_of_an_applied_entry_only_if_the_log_has_that_entry(EntryId(2, 2), 1)
+
+
+@plant("seal-after-sync", by=Checks((a_seal_commits_no_replaced_entry,), "wrong commit index"))
+def a_seal_commits_whatever_entry_has_the_applied_index(patch: pytest.MonkeyPatch) -> None:
+    """After a restart, the node applies an entry that its leader was about to replace."""
+    seal = Wal.seal
+
+    def ignore_the_term(wal):
+        index = wal.last_applied().index
+        wal.last_applied = lambda: EntryId(index, wal.term_at(index) or 0)
+        seal(wal)
+
+    patch.setattr(Wal, "seal", ignore_the_term)
 
 
 def a_read_only_node_refuses_writes() -> None:

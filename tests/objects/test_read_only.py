@@ -60,9 +60,11 @@ def test_it_ignores_the_settings_of_the_node_and_changes_no_file(stopped, tmp_pa
     assert (files_in(stopped) == before, copy.exists(), os.listdir(tmp_path)) == (True, False, [])
 
 
-def test_time_stands_at_the_last_write(reader):
-    ReplicatedDict(reader, "flags").index(bool).counts()  # an entry, which has a timestamp
-    assert TTL_MS - ReplicatedDict(reader, "flags").ttl("brief", consistent=True) * 1000 < 1
+def test_time_stands_at_the_last_write(stopped, reader):
+    with Node(stopped, read_only=True) as later:
+        flags = ReplicatedDict(later, "flags")
+        flags.index(bool).counts()  # an entry, which has a timestamp
+        assert flags.ttl("brief", consistent=True) == ReplicatedDict(reader, "flags").ttl("brief") > 0
 
 
 def test_every_way_of_writing_is_refused(reader):

@@ -35,6 +35,15 @@ def test_a_new_log_is_empty() -> None:
     assert Wal.open(disk, SMALL).last_index == 0
 
 
+@pytest.mark.parametrize(("applied", "committed"), [(EntryId(2, 1), 2), (EntryId(2, 2), 1), (EntryId(4, 1), 1)])
+def test_a_seal_records_the_commit_of_an_applied_entry_only_if_the_log_has_that_entry(applied, committed) -> None:
+    wal = (driver := opened()).wal
+    wal.write([LogWrite(1, HardState(2), entries=entries(1, 3, 1, 10), commit=1)])
+    wal.last_applied = lambda: applied
+    wal.close()
+    assert driver.open().recovered.committed == committed, "the seal has the wrong commit index"
+
+
 def test_reads_are_bounded_by_bytes_and_give_at_least_one_entry() -> None:
     """The payloads of an answer fit in what was asked for, or it is one entry; outside of the log it is empty."""
     driver = opened()
