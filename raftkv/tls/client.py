@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 from raftkv.errors import InvalidSettings
 from raftkv.support.text.files import expand_path
+from raftkv.tls.contexts import TlsConnectionError as TlsConnectionError
 from raftkv.tls.contexts import explain, file_versions, new_context, present, trust
 
 if TYPE_CHECKING:
@@ -102,10 +103,6 @@ def url_options(ca: FilePath | None, cert: FilePath | None = None, key: FilePath
 def server_name(host: str) -> str:
     """Return the name that a certificate for `host` must have: without an IPv6 zone or a final dot."""
     return host.partition("%")[0].removesuffix(".")
-
-
-class TlsConnectionError(ConnectionError):
-    """The node accepted the connection, but TLS failed."""
 
 
 def handshake_failure(error: OSError) -> OSError:

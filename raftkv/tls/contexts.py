@@ -35,6 +35,10 @@ _EXPLANATIONS: Final = {
 }
 
 
+class TlsConnectionError(ConnectionError):
+    """The node accepted the connection, but TLS failed."""
+
+
 def explain(error: ssl.SSLError) -> str:
     """Describe `error` without OpenSSL's codes."""
     import ssl

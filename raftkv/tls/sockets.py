@@ -6,8 +6,7 @@ import socket
 import ssl
 from typing import Any
 
-from raftkv.tls.client import TlsConnectionError
-from raftkv.tls.contexts import explain
+from raftkv.tls.contexts import TlsConnectionError, explain
 
 
 class TlsSocket(ssl.SSLSocket):
