@@ -1,4 +1,4 @@
-"""`raftkv bootstrap`: found a cluster of servers, once.
+"""`raftkv bootstrap`: create a cluster from its empty nodes, once.
 
 After a total loss, empty nodes cannot distinguish a retry from a first run. So this command keeps the evidence: a file
 beside the operator's settings, and the backups. It deletes the file before it releases a node, so that no
@@ -12,7 +12,8 @@ import click
 
 from raftkv.admin.effects import changing
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
-from raftkv.server.settings import Address
+from raftkv.server.settings import Address, Contacts
+from raftkv_cli.backup.options import confirm as ask
 from raftkv_cli.commands.init_files import UNFOUNDED_FILE
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_options import node_options
@@ -22,13 +23,14 @@ from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import print_line
 from raftkv_cli.reporter import TerminalReporter
 
-_ADVICE = "If the nodes should have data, mount their volumes or restore a backup. To found a new, empty cluster, give --again"
+_ADVICE = "If the nodes should have data, mount their volumes or restore a backup. To create a new, empty cluster, give --again"
 
 
 @click.command()
 @config_option
-@node_options(per_node=True, only=(*PEER_SETTINGS, "backup_to"))
-@click.option("--again", is_flag=True, help="Found a new, empty cluster, although these nodes may have had one.")
+@node_options(per_node=True, only=(*PEER_SETTINGS, "join", "backup_to"))
+@click.option("--again", is_flag=True, help="Create a new, empty cluster, although these nodes may have had one.")
+@click.option("--yes", is_flag=True, help="Do not ask to confirm the nodes that a name in --join leads to.")
 @click.option(
     "--timeout",
     type=Seconds(0, 86_400, min_open=True),
@@ -42,33 +44,45 @@ def bootstrap(
     ctx: click.Context,
     /,
     cluster: dict[str, Address] | None,
+    join: Contacts | None,
     secret_file: Path | None,
     tls_cert: Path | None,
     tls_key: Path | None,
     tls_ca: Path | None,
     backup_to: str | None,
     again: bool,
+    yes: bool,
     timeout: float,
 ) -> None:
-    """Found a new cluster from its empty nodes.
+    """Create a new cluster from its empty nodes.
 
     Run it once, after starting the nodes. It waits until all answer on their peer ports, and returns when the cluster
     serves. If a node has data, it changes nothing, and exits with 0 if that cluster serves. Never put it into a hook or
     a unit: nodes that have lost their volumes are empty too.
 
-    `raftkv init` writes the file unfounded beside operator.toml, and this command deletes it before it founds the
+    `raftkv init` writes the file unfounded beside operator.toml, and this command deletes it before it creates the
     cluster. It needs --again if that file is missing beside its --config, or if --backup-to holds a backup. It never
-    founds a cluster beside a standby that has data.
+    creates a cluster beside a standby that has data.
+
+    Servers and embedded nodes with the settings join and voters become the initial members that --join or --cluster
+    names. It needs exactly that many. If a name leads to several nodes, the command asks you to confirm them. It needs
+    --again if the setting join of a node also leads to others, because a silent one may have the data.
 
     \b
     Examples:
       raftkv bootstrap --config prod/operator.toml
       raftkv bootstrap --cluster n1=a:7101,n2=b:7101,n3=c:7101 --secret-file key
+      raftkv bootstrap --join flags.internal:7101 --secret-file key
     """
     # Imported here so that the other commands start without loading the server.
-    from raftkv.admin.bootstrap import Bootstrap
+    from raftkv.admin.bootstrap import Bootstrap, find_nodes
 
-    ports = peer_ports(cluster, secret_file, tls_cert, tls_key, tls_ca)
+    ports = peer_ports(cluster, secret_file, tls_cert, tls_key, tls_ca, join)
+    if join is not None and cluster is None:
+        ports = asyncio.run(find_nodes(ports, join, timeout))
+        if len(ports.cluster) > len(join) and not yes:  # a name may list only some instances
+            listed = ", ".join(f"{name} at {address}" for name, address in ports.cluster.items())
+            ask(f"{join} leads to {listed}. Are these all the nodes?")
     file, reporter = found_in(ctx).file, TerminalReporter()
     marker = None if file is None else file.with_name(UNFOUNDED_FILE)
     is_marked = marker is None or marker.exists()  # a concurrent run may delete it
@@ -83,9 +97,9 @@ def bootstrap(
             _check_backups(backup_to, reporter)
         _delete(marker)
 
-    has_founded = asyncio.run(Bootstrap(ports, reporter).run(timeout, confirm))
+    is_new = asyncio.run(Bootstrap(ports, reporter).run(timeout, confirm, again=again))
     _delete(marker)
-    print_line(f"founded the cluster of {', '.join(ports.cluster)}" if has_founded else "the cluster exists and serves")
+    print_line(f"created the cluster of {', '.join(ports.cluster)}" if is_new else "the cluster exists and serves")
 
 
 def _delete(marker: Path | None) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address
+from raftkv.server.settings import Address, Contacts
 from raftkv.support.text.passwords import read_secret
 
 if TYPE_CHECKING:
@@ -22,17 +22,18 @@ def peer_ports(
     tls_cert: Path | None,
     tls_key: Path | None,
     tls_ca: Path | None,
+    join: Contacts | None = None,
 ) -> PeerPorts:
     """Return the access that these options describe. Raises `InvalidSettings`."""
     # Imported here so that the other commands start without loading the server.
     from raftkv.admin.peer_ports import PeerPorts
     from raftkv.server.tls import NodeTls
 
-    if cluster is None:
+    if cluster is None and join is None:
         raise InvalidSettings("give --config with the file operator.toml from `raftkv init`, or --cluster")
     tls = None
     if tls_cert and tls_key and tls_ca:
-        tls = NodeTls(tls_cert, tls_key, tls_ca, hosts={})
+        tls = NodeTls(tls_cert, tls_key, tls_ca, hosts={}, service=[one.host for one in join or ()])
     elif tls_cert or tls_key or tls_ca:
         raise InvalidSettings("the peer ports need all of --tls-cert, --tls-key and --tls-ca, or none")
-    return PeerPorts(cluster, b"" if secret_file is None else read_secret(secret_file, what="--secret-file"), tls)
+    return PeerPorts(cluster or {}, b"" if secret_file is None else read_secret(secret_file, what="--secret-file"), tls)

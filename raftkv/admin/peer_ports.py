@@ -40,6 +40,12 @@ class PeerPorts:
         inquiry.transport.close()
         return hello
 
+    async def hello_at(self, contact: Address, host: str) -> Hello:
+        """Like `hello`, for whichever node answers at `host`, which is an address of `contact`."""
+        inquiry, hello = await connect(host, contact, self._secret, self._tls, host=host)
+        inquiry.transport.close()
+        return hello
+
     async def ask(self, name: str, request: Request, kind: type[_Reply], timeout_s: float = INQUIRY_SECONDS) -> _Reply:
         """Send `request` to the node `name`, and return its reply.
 

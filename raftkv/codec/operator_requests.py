@@ -219,9 +219,25 @@ class LeaderAnswer(Reply, frozen=True, tag=97):
     value: int | bytes
 
 
+class CheckBootstrap(Request, frozen=True, tag=100):
+    """Asks whether a node with `join` and `voters` could create a cluster with `members`, by name and peer address.
+
+    With `again`, its `join` may also lead to nodes that are silent or empty.
+    """
+
+    members: dict[str, str]
+    again: bool
+
+
+class CreateCluster(Request, frozen=True, tag=101):
+    """Lets that node create the cluster, unless it finds one first."""
+
+    members: dict[str, str]
+
+
 _Settings = ReadSettings | SettingsReport | CheckSettings | StoreSettings | MarkMoved | Unmarked
 _Recoveries = Describe | Description | ReadBackup | BackupEnd | Hold | Release | Finish | Recover | DeclareLost
-_Message = Done | Failed | _Recoveries | _Settings | AskLeader | LeaderAnswer
+_Message = Done | Failed | _Recoveries | _Settings | AskLeader | LeaderAnswer | CheckBootstrap | CreateCluster
 _decoder: msgspec.msgpack.Decoder[_Message] = msgspec.msgpack.Decoder(_Message)
 
 

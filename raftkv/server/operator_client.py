@@ -38,8 +38,9 @@ async def connect(
     tls: NodeTls | None,
     as_name: str = OBSERVER,
     other_secrets: Sequence[bytes] = (),
+    host: str = "",
 ) -> tuple[Inquiry, Hello]:
-    """Complete an inquiry with the node `name`. The caller closes the connection.
+    """Complete an inquiry with the node `name`, or with any at `host`, an address of `address`. The caller closes it.
 
     Raises:
         Unavailable: it does not answer.
@@ -50,12 +51,12 @@ async def connect(
     handshake = Handshake(own, secret, "", lambda hello: None, other_secrets=other_secrets)
     try:
         async with asyncio.timeout(INQUIRY_SECONDS):
-            inquiry, hello = await open_inquiry(handshake, tls, address)
+            inquiry, hello = await open_inquiry(handshake, tls, address, host)
     except (HandshakeRefused, TlsError) as error:
         raise InvalidRequest(f"cannot connect to {name} at {address}: {error}") from error
     except (OSError, ProtocolError) as error:
         raise Unavailable(str(error) or f"no answer at {address}: is that the peer port of a node?") from error
-    if hello.node != name:
+    if hello.node != name and not host:
         inquiry.transport.close()
         raise InvalidRequest(f"{hello.node} answers at {address}, the address of {name}")
     return inquiry, hello

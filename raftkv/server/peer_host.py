@@ -4,7 +4,7 @@ A network has one host for its whole life. There is a class for each phase of a 
 
 | phase | host | in a handshake |
 |---|---|---|
-| empty, and waiting for its cluster | `startup.existing_cluster._WaitingHost` | answers operators, and refuses members |
+| empty, and waiting for its cluster | `startup.existing_cluster.ClusterSearch` | answers operators, and refuses members |
 | held for a recovery | `recovery.held.HeldPhase` | answers operators, and refuses members |
 | repairing its log | `repair.RepairPhase` | admits the nodes of its cluster |
 | running, also after a restore | `running_host.RunningHost` | answers from the replica, `Topology` and `RestoreGuard` |

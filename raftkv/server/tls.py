@@ -7,18 +7,19 @@ A replacement applies to new connections. tls_port.py encrypts the connections.
 
 import ssl
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from raftkv.errors import InvalidSettings
+from raftkv.net.addresses import is_numeric
 from raftkv.tls.client import server_name
 from raftkv.tls.contexts import RENEWAL_ADVICE, explain, file_versions, new_context, present, reports_expiry, trust
 
 _TRIAL_ROUNDS: Final = 4
-_NAME_MISMATCHES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
+NAME_MISMATCHES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
 
 _Certificate = Mapping[str, Any]
 """A certificate as the `ssl` module decodes it."""
@@ -35,6 +36,7 @@ class Contexts:
         expires_at: when the certificate expires, in Unix seconds.
         ca_expires_at: when the first CA of the certificate's chain expires, or None if the chain has no CA.
         uncovered_hosts: the node's advertised hosts for which the certificate is not valid.
+        is_shared: the certificate is valid for the name of the service, instead of the node's own host.
     """
 
     anonymous: ssl.SSLContext
@@ -43,6 +45,7 @@ class Contexts:
     expires_at: float
     ca_expires_at: float | None
     uncovered_hosts: tuple[str, ...]
+    is_shared: bool
 
 
 class NodeTls:
@@ -54,6 +57,8 @@ class NodeTls:
         ca: the file with the CAs that vouch for other nodes and for clients.
         hosts: the node's advertised hosts, each with whether the node is useless unless the certificate is valid for
             it. A host for which a certificate was valid becomes required for its replacements.
+        service: the hosts in `join`. A certificate for one of these names is as good as one for a peer's own host, so
+            nodes whose addresses change can share one.
         optional: whether connections without TLS are allowed too.
         auth_clients: whether the client port requires a certificate.
         called: returns the name to use for a setting in errors.
@@ -69,6 +74,7 @@ class NodeTls:
         ca: Path,
         *,
         hosts: Mapping[str, bool],
+        service: Sequence[str] = (),
         optional: bool = False,
         auth_clients: bool = False,
         called: Callable[[str], str] = str,
@@ -78,6 +84,7 @@ class NodeTls:
         self.auth_clients = auth_clients
         self._names = {name: called(f"tls_{name}") for name in ("cert", "key", "ca")}
         self._hosts = dict(hosts)
+        self._service = [host for host in service if not is_numeric(host)]
         self._reloading = threading.Lock()
         self.loaded_versions = self.versions()
         """The `versions` of the files in use."""
@@ -92,6 +99,11 @@ class NodeTls:
     def ca_expires_at(self) -> float | None:
         """See `Contexts`."""
         return self.contexts.ca_expires_at
+
+    def names_for(self, host: str) -> list[str]:
+        """Return the names for which the certificate of the peer at `host` may be valid, the likeliest first."""
+        others = [] if host in self._service else self._service
+        return [*others, host] if self.contexts.is_shared or not self._hosts else [host, *others]
 
     def versions(self) -> object:
         """Return a value that changes with the files."""
@@ -131,11 +143,13 @@ class NodeTls:
             raise InvalidSettings(
                 f"{names['cert']} {self.cert} fails verification against {names['ca']} {self.ca}: {reason}"
             ) from error
-        if missing := [host for host in uncovered if self._hosts[host]]:
+        missing = [host for host in uncovered if self._hosts[host]]
+        if missing and not any(_covers(mutual, dialing, name) for name in self._service):
             raise InvalidSettings(
                 f"{names['cert']} {self.cert} is not valid for {missing[0]}, where others reach this node; "
-                "issue one that names this host"
+                "issue one that names this host, or the host in join"
             )
+        uncovered = tuple(host for host in uncovered if host not in missing)
         self._hosts = {host: host not in uncovered for host in self._hosts}
         own = new_context(server_side=True)
         with suppress(InvalidSettings):  # only the bundle counts then
@@ -148,6 +162,7 @@ class NodeTls:
             expires_at=_expiry(chain[0]),
             ca_expires_at=min(map(_expiry, authorities), default=None),
             uncovered_hosts=uncovered,
+            is_shared=bool(missing),
         )
 
 
@@ -168,7 +183,7 @@ def _covers(accepting: ssl.SSLContext, dialing: ssl.SSLContext, host: str) -> bo
     try:
         _trial(accepting, dialing, server_name(host))
     except ssl.SSLCertVerificationError as error:
-        if error.verify_code in _NAME_MISMATCHES:
+        if error.verify_code in NAME_MISMATCHES:
             return False
         raise
     return True

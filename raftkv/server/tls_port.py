@@ -17,7 +17,7 @@ from typing import Final
 
 from raftkv.server.rlimit import is_reserved, max_other_connections
 from raftkv.server.sockets import as_text, descriptors
-from raftkv.server.tls import NodeTls
+from raftkv.server.tls import NAME_MISMATCHES, NodeTls
 from raftkv.server.tls_stream import TlsError, TlsStream
 from raftkv.support.events import EventLogger, event_logger
 from raftkv.tls.client import server_name
@@ -240,6 +240,10 @@ class _NoTlsError(ConnectionError):
     """The dialed node answered a TLS handshake as a node without TLS does."""
 
 
+class _OtherNameError(TlsError):
+    """The dialed node's certificate is trusted, but is for another name."""
+
+
 class _Dialed(TlsStream):
     """A connection to another node. A node has few, so their handshakes are not queued."""
 
@@ -259,7 +263,8 @@ class _Dialed(TlsStream):
             if not self.advance():
                 return
         except ssl.SSLError as error:
-            self.outcome.set_result(TlsError(f"the TLS handshake failed: {explain(error)}"))
+            kind = _OtherNameError if getattr(error, "verify_code", 0) in NAME_MISMATCHES else TlsError
+            self.outcome.set_result(kind(f"the TLS handshake failed: {explain(error)}"))
         else:
             self.outcome.set_result(None)
             self.open(self._application)
@@ -272,7 +277,7 @@ class _Dialed(TlsStream):
 
 
 async def dial_peer(tls: NodeTls | None, name: str, protocol: asyncio.Protocol, host: str, port: int) -> None:
-    """Connect `protocol` to the peer port at the IP address `host`. Its certificate must be valid for `name`.
+    """Connect `protocol` to the peer port at the IP address `host`. For its certificate, see `NodeTls.names_for`.
 
     While TLS is optional, a node that closes the connection without an answer is dialed again without TLS. A failed
     verification never leads to that.
@@ -280,21 +285,32 @@ async def dial_peer(tls: NodeTls | None, name: str, protocol: asyncio.Protocol, 
     Raises:
         OSError: the connection or the handshake failed.
     """
-    loop = asyncio.get_running_loop()
     if tls is not None:
-        stream = _Dialed(tls.contexts.dialing, name, protocol)
-        tcp, _ = await loop.create_connection(lambda: stream, host, port)
-        try:
-            # Not earlier: if the call above is cancelled, uvloop ends the transport, but does not report it as closing.
-            if not stream.outcome.done():
-                stream.advance()
-            failure = await stream.outcome
-        except asyncio.CancelledError:
-            tcp.abort()
-            raise
-        if failure is None:
-            return
+        failures = {}
+        for accepted in tls.names_for(name):
+            if (failure := await _dial_with_tls(tls, accepted, protocol, host, port)) is None:
+                return
+            failures[accepted] = failure
+            if not isinstance(failure, _OtherNameError):
+                break
+        if not (tls.optional and all(isinstance(one, _NoTlsError) for one in failures.values())):
+            raise failures.get(name) or failures[accepted]
+    await asyncio.get_running_loop().create_connection(lambda: protocol, host, port)
+
+
+async def _dial_with_tls(
+    tls: NodeTls, name: str, protocol: asyncio.Protocol, host: str, port: int
+) -> ConnectionError | None:
+    stream = _Dialed(tls.contexts.dialing, name, protocol)
+    tcp, _ = await asyncio.get_running_loop().create_connection(lambda: stream, host, port)
+    try:
+        # Not earlier: if the call above is cancelled, uvloop ends the transport, but does not report it as closing.
+        if not stream.outcome.done():
+            stream.advance()
+        failure = await stream.outcome
+    except asyncio.CancelledError:
         tcp.abort()
-        if not (tls.optional and isinstance(failure, _NoTlsError)):
-            raise failure
-    await loop.create_connection(lambda: protocol, host, port)
+        raise
+    if failure is not None:
+        tcp.abort()
+    return failure

@@ -142,12 +142,12 @@ def cut_off(raft: Raft, is_heard: Callable[[NodeId], object], leaderless_ms: int
     return ""
 
 
-def advice_on_moving(moved: Mapping[NodeId, Address]) -> str:
+def advice_on_moving(moved: Mapping[NodeId, Address], syntax: str = "--join {}") -> str:
     """Return what to do if the setting `cluster` has the addresses `moved` for members that do not answer."""
     listed = ", ".join(f"{name} at {address}" for name, address in moved.items())
     return (
         f"The setting cluster has other addresses ({listed}), but is used only to form a cluster. If the members have "
-        f"moved, start each once with --join and the new address of another, here --join {moved[min(moved)]}"
+        f"moved, start each once with --join and the new address of another, here {syntax.format(moved[min(moved)])}"
     )
 
 

@@ -75,7 +75,7 @@ def test_a_start_that_times_out_names_the_restore(tmp_path, backups, monkeypatch
         await restore._stop.wait()
 
     monkeypatch.setattr(empty_directory.AutomaticRestore, "restore", hang)
-    with pytest.raises(Unavailable, match="still restoring"):
+    with pytest.raises(Unavailable, match="is restoring"):
         count_run(tmp_path / "data", backups, timeout=3)
 
 

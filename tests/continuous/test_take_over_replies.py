@@ -212,7 +212,7 @@ def test_a_call_during_a_move_does_not_report_a_restore(instance, monkeypatch):
     with instance("data", shared=True) as host, instance("data", shared=True) as attached:
         host.close()
         wait_until("the request to the store", asked.is_set)
-        with pytest.raises(Unavailable, match="still moving"):
+        with pytest.raises(Unavailable, match="is moving"):
             attached.client.within(PROBE_SECONDS).get("key")
         answered.set()
 

@@ -7,6 +7,7 @@ import msgspec
 
 from raftkv.codec.envelope import wrap
 from raftkv.codec.operator_requests import (
+    CheckBootstrap,
     DeclareLost,
     Description,
     Hold,
@@ -43,13 +44,14 @@ def run(data):
 
 
 def seeds():
-    """Return a record, three requests and a reply."""
+    """Return a record, four requests and a reply."""
     reach = Reach(1, 2, 3)
     recovery = Recovery(b"r" * 16, 2, 1_000, "n1", {"n1": "a:1", "n2": "b:1"}, ("n3",), absent={"n3": "c:1"})
     plan = Plan({"n1": Seen(7, reach)}, 3, BackupChoice("s3://backups/raftkv", at_place=(3, None)), True, {"n3": "c:1"})
     messages = (
         Hold(recovery, Seen(7, reach)),
         Recover(recovery, plan),
+        CheckBootstrap(recovery.peers, False),
         DeclareLost(recovery.id, ("n2",)),
         Description("n1", b"c" * 16, Holding(b"c" * 16, b"c" * 16, b"f" * 16, reach), recovery=recovery),
     )

@@ -31,7 +31,7 @@ def in_trial(rule, finds, words):
 @in_trial("existing-cluster", LOSES_NOTHING, "recover-from-standby none 0")
 def an_empty_voter_forgets_the_standby(patch):
     """`raftkv bootstrap` releases voters whose standby has the only copy."""
-    patch.setattr(existing_cluster._WaitingHost, "_note_holder", lambda host, caller: None)
+    patch.setattr(existing_cluster.ClusterSearch, "_note_holder", lambda host, caller: None)
 
 
 @in_trial("existing-cluster", LOSES_NOTHING, "bootstrap kill 6")

@@ -6,7 +6,6 @@ import re
 import subprocess
 import sys
 from dataclasses import dataclass
-from unittest import mock
 
 from msgspec.structs import replace
 
@@ -25,8 +24,10 @@ from raftkv.raft.old_copy import OldCopy
 from raftkv.server import peer_transport, server, topology, wiring
 from raftkv.server.backup.move import BackupMove
 from raftkv.server.backup.service import BackupService
-from raftkv.server.startup import data_directory, existing_cluster, founding, restore_guard
+from raftkv.server.settings import Address
+from raftkv.server.startup import data_directory, decision, existing_cluster, founding, join, restore_guard
 from raftkv.storage import start_record
+from raftkv_cli.commands import bootstrap as bootstrap_command
 from tests.automation import rules
 from tests.mutants.mutant import Finding, Simulations
 from tests.mutants.registry import plant
@@ -85,18 +86,58 @@ def plant_in_servers(rule, scenario, *, finds=rules.SPARES_MAJORITY, pattern="")
 @plant_in_servers("existing-cluster", "servers-return-empty", pattern="say that the cluster exists")
 def servers_found_without_bootstrap(patch):
     """Empty servers found their cluster as soon as none of them finds a member with data."""
-    init = existing_cluster._WaitingHost.__init__
-
-    def released(host, settings):
-        init(host, settings)
-        host.is_released = True
-
-    patch.setattr(existing_cluster._WaitingHost, "__init__", released)
-    patch.setattr(existing_cluster, "_wait", _without_event(existing_cluster._wait))
+    _create_unasked(patch, lambda facts: facts.answers and facts.settings.cluster)
 
 
-def _without_event(wait):
-    return lambda settings, host, stop, events, report: wait(settings, host, stop, mock.Mock(), report)
+def _create_unasked(patch, members_for):
+    """Let a node that would wait create a cluster of the members that `members_for` returns, if any."""
+    use_answers = decision._use_answers
+
+    def creating(facts):
+        step = use_answers(facts)
+        members = step.action is decision.Action.WAIT and members_for(facts)
+        return decision._create(facts, members) if members else step
+
+    patch.setattr(decision, "_use_answers", creating)
+
+
+@plant_in_servers("existing-cluster", "service shake", pattern="without `raftkv bootstrap`")
+def a_count_of_empty_nodes_creates_a_cluster(patch):
+    """Instances create a cluster once their name lists `voters` of them, as it does after they have lost their volumes."""
+
+    def counted(facts):
+        others = {f"i{number}": Address.of(where) for number, where in enumerate(facts.answers, 10)}
+        return len(others) + 1 == facts.settings.voters and others | {facts.settings.name: facts.settings.peer}
+
+    _create_unasked(patch, counted)
+
+
+@plant_in_servers("existing-cluster", "service outage", pattern="after `raftkv bootstrap`")
+def bootstrap_overlooks_the_silent_addresses_of_a_name(patch):
+    """Newcomers create a cluster beside members that they cannot reach."""
+    patch.setattr(existing_cluster, "is_unknown_name", lambda answer: True)
+
+
+@plant_in_servers("existing-cluster", "service hidden_outage", pattern="after `raftkv bootstrap`")
+def bootstrap_by_name_keeps_its_permission(patch):
+    """The file `unfounded` stays, so the install script creates another cluster from newcomers."""
+    patch.setattr(bootstrap_command, "_delete", lambda marker: None)
+
+
+@plant_in_servers(rules.RECOVERS, "service move_all", finds=rules.RECOVERS, pattern="through their name")
+def a_member_asks_only_the_first_address_of_a_name(patch):
+    """That is its own, so members whose addresses have all changed never meet."""
+
+    async def first(settings, contact, **options):
+        return await join.ask_all(settings, settings.peer_address, **options)
+
+    patch.setattr(topology, "ask_all", first)
+
+
+@plant_in_servers(rules.RECOVERS, "service contact_vanishes", finds=rules.RECOVERS, pattern="asks only once")
+def a_newcomer_depends_on_its_first_contact(patch):
+    """It waits forever for a member that has been replaced."""
+    patch.setattr(topology.Topology, "find_moved_members", lambda own, node, contacts, is_joining: None)
 
 
 @plant_in_servers("existing-cluster", "install-script-runs-again", pattern="after `raftkv bootstrap`")
@@ -108,13 +149,14 @@ def bootstrap_does_not_wait_for_every_node(patch):
 @plant_in_servers("existing-cluster", "install-script-runs-again", pattern="after `raftkv bootstrap`")
 def an_inquiry_releases_a_waiting_node(patch):
     """The question whether a node is empty already lets it found the cluster."""
-    veto = existing_cluster._WaitingHost.veto
+    veto = existing_cluster.ClusterSearch.veto
 
     def releasing(host, caller):
-        host.is_released |= caller.node == existing_cluster.OBSERVER
+        if caller.node == existing_cluster.OBSERVER:
+            host._facts.release = host._settings.cluster
         return veto(host, caller)
 
-    patch.setattr(existing_cluster._WaitingHost, "veto", releasing)
+    patch.setattr(existing_cluster.ClusterSearch, "veto", releasing)
 
 
 @plant_in_servers("existing-cluster", "install-script-meets-a-node-that-is-cut-off", pattern="after `raftkv bootstrap`")
@@ -233,7 +275,7 @@ def a_founders_copy_does_not_listen(patch):
 @plant_in_servers("no-second-cluster", "stopped-founder-starts-again", pattern="had refused to serve before")
 def a_stopped_founder_forgets_its_refusal(patch):
     """A founder that a member has stopped serves again as soon as a supervisor restarts it."""
-    patch.setattr(data_directory, "check_not_refused", lambda settings, disk, identity: None)
+    patch.setattr(data_directory, "load_refusal", lambda disk, cluster_id: None)
 
 
 @plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-meets-a-later-voter", pattern="without committed")
@@ -278,7 +320,7 @@ def a_moved_founder_is_dialed_at_its_first_address(patch):
 @plant_in_servers("restore-asks", "refused-backup-starts-alone", pattern="had refused to serve before")
 def a_restored_backup_forgets_its_refusal(patch):
     """A restored node that has met the original cluster serves at a later start."""
-    patch.setattr(data_directory, "check_not_refused", lambda settings, disk, identity: None)
+    patch.setattr(data_directory, "load_refusal", lambda disk, cluster_id: None)
     patch.setattr(restore_guard, "store_mark", lambda disk, path, cluster_id, text: None)
 
 
@@ -338,8 +380,8 @@ def a_wiped_voter_keeps_its_incarnation(patch):
     """The incarnation follows from the name, so a node that has lost its data votes like its predecessor."""
     new_identity = data_directory.new_identity
 
-    def by_name(settings, contact):
-        return replace(new_identity(settings, contact), incarnation=int.from_bytes(settings.name.encode()))
+    def by_name(settings, *arguments):
+        return replace(new_identity(settings, *arguments), incarnation=int.from_bytes(settings.name.encode()))
 
     patch.setattr(data_directory, "new_identity", by_name)
 
@@ -359,12 +401,7 @@ def a_snapshot_ignores_its_peers_memory(patch):
 @plant_in_servers("no-second-cluster", "founder-with-existing-returns-empty", pattern="say that the cluster exists")
 def a_sole_founder_ignores_existing(patch):
     """An empty node whose `cluster` names only itself founds a cluster, although its settings say that one exists."""
-    find_member_with_data = data_directory.find_member_with_data
-
-    async def only_with_others(settings, *arguments):
-        return await find_member_with_data(settings, *arguments) if len(settings.cluster) > 1 else None
-
-    patch.setattr(data_directory, "find_member_with_data", only_with_others)
+    _create_unasked(patch, lambda facts: len(facts.settings.cluster or ()) == 1 and facts.settings.cluster)
 
 
 @plant_in_servers("old-copy-vote", "copy-meets-an-empty-voter", pattern="could not answer")

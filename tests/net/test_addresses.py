@@ -3,8 +3,6 @@
 import asyncio
 import socket
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -100,7 +98,7 @@ def test_a_name_may_have_addresses_that_this_machine_has_not(monkeypatch: pytest
     asyncio.run(main())
 
 
-def test_joining_through_a_client_port_logs_a_hint(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_joining_through_a_client_port_gives_a_hint(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join, "INQUIRY_SECONDS", 0.05)
     settings = NodeSettings(
         name="n2", data_dir=Path("data"), client=Address("127.0.0.1", 1), peer=Address("127.0.0.1", 2)
@@ -108,17 +106,10 @@ def test_joining_through_a_client_port_logs_a_hint(run: Run, monkeypatch: pytest
     reasons: list[str] = []
 
     async def main() -> None:
-        stop = asyncio.Event()
-
-        def warning(event: str, *, address: str, reason: str) -> None:
-            reasons.append(reason)
-            stop.set()
-
-        events: Any = SimpleNamespace(warning=warning)
         writers = []  # a writer that is collected closes its connection
         server = await asyncio.start_server(lambda reader, writer: writers.append(writer), "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
-        assert await join.find_cluster(settings, [Address("127.0.0.1", port)], stop, events) is None
+        reasons.extend(map(str, (await join.ask_all(settings, Address("127.0.0.1", port))).values()))
         for writer in writers:
             writer.close()
         server.close()

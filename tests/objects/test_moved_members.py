@@ -14,7 +14,7 @@ NAMES = ("n1", "n2", "n3")
 def advised_join(node):
     with pytest.raises(Unavailable) as raised:
         node.wait(0.1)
-    return "".join(re.findall(r'differ from cluster=.*join="(.+)"', str(raised.value)))
+    return "".join(re.findall(r'cluster has other addresses.*join="(.+)"', str(raised.value)))
 
 
 @pytest.mark.long
@@ -37,7 +37,7 @@ def test_the_error_after_editing_all_addresses_names_a_cure_that_works(make_node
 
     def advice_for(name, cluster):
         node = start(name, cluster)
-        wait_until("missing peers", node._run._server.missing_peers)
+        wait_until("missing peers", node._run._server.obstacle)
         join = advised_join(node)
         node.close()
         return join

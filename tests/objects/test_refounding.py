@@ -109,7 +109,7 @@ def test_two_unmounted_volumes_form_no_majority(site):
     write_and_close(site, "real")
     real = member(site, "n1", "real").start(serving=False)
     empty = [member(site, name, "empty").start(serving=False) for name in NAMES[1:]]
-    eventually(lambda: not any(node._run._server.missing_peers() for node in (real, *empty)))
+    eventually(lambda: not any("cannot reach" in node._run.outage() for node in (real, *empty)))
     for node in (real, *empty):
         with pytest.raises(Unavailable):
             node.client.within(1).set("empty:0", "1")

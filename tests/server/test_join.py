@@ -1,30 +1,24 @@
-"""A node joins the cluster that its settings name, not another one that answers at a wrong address."""
+"""How a node asks the addresses in its setting `join`."""
 
 import asyncio
 import dataclasses
+import socket
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from msgspec.structs import replace
 from structlog import get_logger
 from structlog.testing import capture_logs
 
-from raftkv.codec.handshake import NONCE_BYTES, PROTOCOL_VERSION, Hello
-from raftkv.errors import InvalidSettings
-from raftkv.raft.types import Member
+from raftkv.codec.handshake import Hello
 from raftkv.server import topology
 from raftkv.server.settings import Address, Contacts, NodeSettings
-from raftkv.server.startup.join import adopt_epoch, new_identity, warn_of_other_cluster
-from raftkv.storage.disk import OsDisk
-from raftkv.storage.identity import Identity, load_identity
+from raftkv.server.startup.join import ask_all, warn_of_other_cluster
+from raftkv.storage.identity import Identity
 from tests.server import peer_doubles
 from tests.server.conftest import Run
 
 CLUSTER = b"c" * 16
-PRODUCTION = Hello(
-    PROTOCOL_VERSION, CLUSTER, "n1", 1, 1, 0, "h:1", "h:2", b"n" * NONCE_BYTES, cluster_name="production"
-)
 
 
 def joining(cluster_name: str) -> NodeSettings:
@@ -38,29 +32,6 @@ def joining(cluster_name: str) -> NodeSettings:
         join=Contacts([Address("h", 2)]),
         cluster_name=cluster_name,
     )
-
-
-@pytest.mark.parametrize("told", ["production", "raftkv"])
-def test_a_node_joins_the_cluster_that_its_settings_name(told: str) -> None:
-    """A node with the default cluster name joins any cluster."""
-    assert new_identity(joining(told), PRODUCTION).cluster_name == "production"
-
-
-def test_a_node_does_not_join_a_cluster_of_another_name() -> None:
-    """With a vote there it could stop a cluster that it has nothing to do with."""
-    with pytest.raises(InvalidSettings, match="n1 is a node of the cluster production; --cluster-name says staging"):
-        new_identity(joining("staging"), PRODUCTION)
-
-
-def test_an_initial_member_without_data_joins_a_new_epoch(tmp_path: Path) -> None:
-    """After a restore it was started without --join by mistake. As an initial member it would count as removed."""
-    disk = OsDisk(tmp_path)
-    first = Identity(CLUSTER, "production", "n4", 7, 0, (Member("n1"), Member("n4")))
-    restored = replace(PRODUCTION, cluster_id=b"d" * 16, epoch=5, first_cluster_id=CLUSTER)
-    adopted = adopt_epoch(disk, first, joining("raftkv"), restored)
-    assert (adopted.joins, adopted.epoch, adopted.incarnation) == (True, 5, 7)
-    assert [member.id for member in adopted.members] == ["n1"]
-    assert load_identity(disk) == adopted
 
 
 @pytest.mark.parametrize(("own", "said"), [(CLUSTER, []), (b"d" * 16, ["other_cluster"])])
@@ -89,17 +60,41 @@ def test_a_member_without_a_leader_is_not_refused_by_its_contact_as_another_node
     async def main() -> None:
         contact, member = await peer_doubles.cluster("n1", "n4")
         contact.network.set_peers({"n4": member.address}, {"n4": member.network.info.incarnation})
-        stop, sought = asyncio.Event(), []
+        sought, info = asyncio.Queue(), member.network.info
         own = SimpleNamespace(
             _settings=dataclasses.replace(joining("raftkv"), secret=peer_doubles.SECRET, called=str),
             _network=member.network,
-            _stop=stop,
-            _events=SimpleNamespace(warning=lambda event, **fields: pytest.fail(fields["reason"])),
-            seek=lambda node, address: sought.append(node),
+            _identity=Identity(info.cluster_id, "raftkv", "n4", info.incarnation, 0, ()),
+            _events=SimpleNamespace(warning=lambda event, **fields: sought.put_nowait(fields["reason"])),
+            seek=lambda node, address: sought.put_nowait(node),
         )
-        replica = SimpleNamespace(raft=SimpleNamespace(leader=None), machine=SimpleNamespace(shards=None))
-        await topology.Topology._try_contact(own, replica, contact.address)
-        assert (sought, bool(contact.network.connected("n4"))) == (["n1"], True)
+        raft = SimpleNamespace(leader=None, view=SimpleNamespace(nodes=("n1", "n4")))
+        node = SimpleNamespace(replica=SimpleNamespace(raft=raft, machine=SimpleNamespace(shards=None)))
+        asking = asyncio.ensure_future(topology.Topology._keep_asking(own, node, contact.address, False))
+        assert (await sought.get(), bool(contact.network.connected("n4"))) == ("n1", True)
+        asking.cancel()
         await peer_doubles.close(contact, member)
+
+    run(main())
+
+
+def test_each_address_of_a_name_is_asked_but_the_nodes_own(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    look_up = socket.getaddrinfo
+
+    def service(host, *arguments, **options):
+        hosts = ("127.0.0.3", "127.0.0.2", "127.0.0.1") if host == "service.example" else (host,)
+        return [found for one in hosts for found in look_up(one, *arguments, **options)]
+
+    async def main() -> None:
+        there = peer_doubles.Node(peer_doubles.facts("n1"), b"")
+        port = (await there.listen()).port
+        monkeypatch.setattr(socket, "getaddrinfo", service)
+        own = dataclasses.replace(joining("raftkv"), peer=Address("127.0.0.3", port), called=str)
+        answers = await ask_all(own, Address("service.example", port))
+        await peer_doubles.close(there)
+        assert {where.host: isinstance(one, Hello) for where, one in answers.items()} == {
+            "127.0.0.1": True,
+            "127.0.0.2": False,
+        }
 
     run(main())

@@ -56,7 +56,7 @@ class OpenNode:
     @property
     def is_marked(self):
         """Whether it takes its directory for an old copy, or would at its next start."""
-        return bool(self._server.old_copy_alarm)
+        return bool(self._node.old_copy.waiting)
 
     @property
     def term(self):

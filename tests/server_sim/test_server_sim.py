@@ -80,6 +80,14 @@ def test_a_sharded_cluster_is_recovered_and_restored_one_group_at_a_time():
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.long
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("first", range(1, 100, 2))
+def test_instances_with_the_same_settings_create_one_cluster_and_keep_it(first):
+    done = simulate("--script", "service", "--first", first, "--seeds", 2)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_seeds_draw_every_step():
     drawn = {step.split()[0] for seed in range(300) for step in draw_script(seed).split(";")}
     assert drawn == {name for name in vars(Operator) if not name.startswith("_")}

@@ -11,7 +11,7 @@ import pytest
 from raftkv.server import tls_port
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import TlsPort, dial_peer
-from tests.tls.certificates import write_certificates
+from tests.tls.certificates import settings_for, write_certificates
 
 HOST = "127.0.0.1"
 
@@ -94,6 +94,29 @@ def test_only_a_node_without_tls_is_dialed_without_it(tmp_path, other, optional,
             server.close()
             port.close()
         return "encrypted" if hasattr(protocol.transport, "tcp") else "plain"
+
+    assert outcome in asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("join", "outcome"), [("flags.example", "encrypted"), ("db.example", f"not valid for '{HOST}'")]
+)
+def test_a_peers_certificate_may_be_for_the_name_in_join(tmp_path, join, outcome):
+    files = settings_for(write_certificates(tmp_path, hosts=["flags.example", "own.example"]))
+    tls = NodeTls(files["tls_cert"], files["tls_key"], files["tls_ca"], hosts={"own.example": True}, service=[join])
+
+    async def run():
+        port, protocol = TlsPort(tls, "peer", Closing, mutual=True, refusal=b""), Closing()
+        server = await asyncio.get_running_loop().create_server(port.accept, HOST, 0)
+        try:
+            await dial_peer(tls, HOST, protocol, HOST, server.sockets[0].getsockname()[1])
+            protocol.transport.abort()
+        except OSError as error:
+            return str(error)
+        finally:
+            server.close()
+            port.close()
+        return "encrypted"
 
     assert outcome in asyncio.run(run())
 

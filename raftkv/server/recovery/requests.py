@@ -41,6 +41,7 @@ from raftkv.server.recovery.record import Record, RecordFile, Stage
 from raftkv.server.recovery.replacement import finish_replacement
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import DataDirectory
+from raftkv.server.startup.obstacle import Kind, Obstacle
 from raftkv.server.thread_pool import start_in_thread
 from raftkv.server.wiring import NodeIo
 from raftkv.support.events import EventLogger
@@ -97,11 +98,6 @@ class RecoveryRequests:
         operator.register(DeclareLost, self._declare_lost)
         operator.register(Finish, self._finish)
 
-    @property
-    def is_held(self) -> bool:
-        """Whether the node waits for a new epoch."""
-        return self._held is not None
-
     async def wait_while_held(self) -> bool:
         """Return True once the locked directory may be opened, or False if `stop` was set first."""
         finish_replacement(self._disk)
@@ -114,7 +110,7 @@ class RecoveryRequests:
         if record.plan is not None:
             record = replace(record, plan=self._plans.get(record.recovery.id, record.plan))
         held = self._held = HeldPhase(settings, self._disk, record, self._stop, self._end_hold, self._events)
-        directory.activity = held.activity
+        directory.activity = Obstacle(Kind.NO_CLUSTER, held.activity)
         if not await held.run(directory.operator):
             return False
         self._held, recovery = None, held.recovery

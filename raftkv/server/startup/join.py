@@ -1,15 +1,13 @@
-"""Creates the identity of a new node: as an initial member of a cluster, or as a node that joins a running one.
+"""Asks other nodes which cluster they belong to, and creates the identity of a new node.
 
-A joining node first has to learn the cluster's id. It asks a contact with a handshake inquiry (see
-`raftkv.codec.handshake`), and retries until it gets an answer.
+A node asks with a handshake inquiry; see `raftkv.codec.handshake`. A host name stands for all its addresses.
 """
 
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from functools import partial
-from itertools import cycle
 from pathlib import Path
 from typing import Final, cast
 
@@ -20,16 +18,15 @@ from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, NONCE_BYTES, OBSERVER, P
 from raftkv.codec.meeting import Side, refusal_of
 from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.net.addresses import reach
+from raftkv.net.addresses import await_addresses, reach
 from raftkv.raft.types import HardState, Incarnation, Member, NodeId
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
-from raftkv.storage.disk import Disk, OsDisk
-from raftkv.storage.identity import Identity, cluster_id, random_incarnation, read_identity, replace_identity
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.identity import Identity, cluster_id, random_incarnation, read_identity
 from raftkv.storage.wal.hard_state import HardStateSlot, inspect_hard_state
 from raftkv.support.events import EventLogger
-from raftkv.support.polling import wait_for_event
 
 INQUIRY_SECONDS: Final = 3.0
 CONNECT_SECONDS: Final = 2.0
@@ -41,55 +38,50 @@ class HandshakeRefused(ProtocolError):
     """A raftkv node answered, and one side refused the other: for example, because their secrets differ."""
 
 
-async def find_cluster(
-    settings: NodeSettings,
-    contacts: Sequence[Address],
-    stop: asyncio.Event,
-    events: EventLogger,
-    report: Callable[[str], object] = lambda reason: None,
-    *,
-    process: tuple[Incarnation, int] = (0, 0),
-) -> Hello | None:
-    """Ask `contacts` in turn until one answers, and return its `Hello`. Return None if `stop` is set first.
+async def ask_all(
+    settings: NodeSettings, contact: Address, *, name: str | None = None, process: tuple[Incarnation, int] = (0, 0)
+) -> dict[Address, Hello | Exception]:
+    """`inquire` at each address of `contact` but this node's own. Return each answer, or why there is none.
 
-    `report` gets the reason of each failed attempt. For `process`, see `inquire`.
+    The key is `contact` if it has only one address, which may lead through address translation.
     """
-    logged_reasons: dict[Address, str] = {}
-    for contact in cycle(contacts):
-        if stop.is_set():
-            break
+
+    async def ask(host: str) -> Hello | Exception:
         try:
             async with asyncio.timeout(INQUIRY_SECONDS):
-                return await inquire(settings, contact, process=process)
-        except (OSError, ProtocolError, TimeoutError) as error:
-            reason = str(error) or f"no answer within {INQUIRY_SECONDS:g} s: is that the peer port of a node?"
-        report(reason)
-        if reason != logged_reasons.get(contact):
-            logged_reasons[contact] = reason
-            events.warning("cluster_not_found", address=str(contact), reason=reason)
-        await wait_for_event(stop, PAUSE_SECONDS)
-    return None
+                return await inquire(settings, contact, name=name, process=process, host=host)
+        except (OSError, ProtocolError) as error:
+            silence = f"no answer within {INQUIRY_SECONDS:g} s: is that the peer port of a node?"
+            return error if str(error) else TimeoutError(silence)
+
+    try:
+        hosts = sorted(await await_addresses(contact.host, CONNECT_SECONDS))
+    except OSError as error:
+        return {contact: error}
+    places = {Address(host, contact.port) if len(hosts) > 1 else contact: host for host in hosts}
+    places.pop(settings.peer_address, None)
+    return dict(zip(places, await asyncio.gather(*map(ask, places.values())), strict=True))
 
 
 async def warn_of_other_cluster(
     settings: NodeSettings, contact: Address, own: Identity, events: EventLogger, entries: int | None = None
 ) -> None:
-    """Warn if this one-node cluster was meant to join `contact`, but its old data belongs to a different cluster.
-
-    Otherwise the mistake would go unnoticed. The contact is asked once, and nothing is logged if it does not answer.
-    """
-    with contextlib.suppress(OSError, ProtocolError, TimeoutError):
-        async with asyncio.timeout(INQUIRY_SECONDS):
-            other = await inquire(settings, contact)
-        if other.first_cluster_id != own.first_cluster_id:
+    """Warn if this one-node cluster was meant to join `contact`, but its old data belongs to a different cluster."""
+    for other in (await ask_all(settings, contact)).values():
+        if isinstance(other, Hello) and other.first_cluster_id != own.first_cluster_id:
             side = Side(own.node, own.cluster_id, entries=entries, peer_address=str(settings.peer_address))
             events.warning("other_cluster", address=str(contact), reason=refusal_of(side, other.side))
 
 
 async def inquire(
-    settings: NodeSettings, contact: Address, *, name: str | None = None, process: tuple[Incarnation, int] = (0, 0)
+    settings: NodeSettings,
+    contact: Address,
+    *,
+    name: str | None = None,
+    process: tuple[Incarnation, int] = (0, 0),
+    host: str = "",
 ) -> Hello:
-    """Ask the node at `contact` once for its name and cluster. `name` replaces this node's own.
+    """Ask the node at `contact`, or at its address `host`, once for its name and cluster. `name` replaces this node's.
 
     A running member gives its incarnation and boot as `process`. Otherwise a contact that is connected to it would
     refuse the inquiry as that of another node with its name.
@@ -105,7 +97,7 @@ async def inquire(
     handshake = Handshake(
         own, settings.secret or b"", "", lambda hello: None, other_secrets=settings.handshake_secrets()
     )
-    return await shake_hands(handshake, settings.tls, contact)
+    return await shake_hands(handshake, settings.tls, contact, host)
 
 
 async def observe(settings: NodeSettings, address: str) -> Hello | None:
@@ -123,17 +115,19 @@ async def show_epoch(settings: NodeSettings, handshake: Handshake, address: str)
             await shake_hands(handshake, settings.tls, Address.parse(address, what="a peer address"))
 
 
-async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Address) -> Hello:
+async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Address, host: str = "") -> Hello:
     """Complete `handshake` with the node at `contact`, disconnect, and return its `Hello`. Raises like `inquire`."""
-    inquiry, hello = await open_inquiry(handshake, tls, contact)
+    inquiry, hello = await open_inquiry(handshake, tls, contact, host)
     inquiry.transport.close()
     return hello
 
 
-async def open_inquiry(handshake: Handshake, tls: NodeTls | None, contact: Address) -> tuple[Inquiry, Hello]:
+async def open_inquiry(
+    handshake: Handshake, tls: NodeTls | None, contact: Address, host: str = ""
+) -> tuple[Inquiry, Hello]:
     """Like `shake_hands`, but also return the connection, which the caller must close."""
     decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
-    inquiry = await reach(contact.host, contact.port, CONNECT_SECONDS, partial(_open, tls, contact))
+    inquiry = await reach(host or contact.host, contact.port, CONNECT_SECONDS, partial(_open, tls, contact))
     transport = inquiry.transport
     try:
         transport.write(handshake.begin())
@@ -198,19 +192,9 @@ def members_of(cluster: Mapping[str, Address]) -> tuple[Member, ...]:
     return tuple(Member(name, 0, str(address)) for name, address in sorted(cluster.items()))
 
 
-def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
-    """Return the identity for an empty data directory. `contact` is the member through which the node joins, if any.
-
-    Raises:
-        InvalidSettings: the settings give no cluster, or name a different one than the contact's.
-    """
+def new_identity(settings: NodeSettings, contact: Hello | None, cluster: Mapping[str, Address] | None) -> Identity:
+    """Return the identity of a node that joins through `contact`, or else is one of the initial members `cluster`."""
     if contact is not None:
-        # The default name means that none was given.
-        if settings.cluster_name not in (NodeSettings.cluster_name, contact.cluster_name):
-            raise InvalidSettings(
-                f"{contact.node} is a node of the cluster {contact.cluster_name}; "
-                f"--cluster-name says {settings.cluster_name}"
-            )
         known_members = (Member(contact.node, contact.incarnation, contact.peer_address),)
         return Identity(
             contact.cluster_id,
@@ -225,47 +209,6 @@ def new_identity(settings: NodeSettings, contact: Hello | None) -> Identity:
             root=contact.first_cluster_id,
             spares_leader=contact.spares_leader,
         )
-    if settings.cluster is None:
-        raise InvalidSettings(
-            f"{settings.data_dir or 'the memory of the node'} is empty; give --cluster NAME=HOST:PORT,… with the "
-            "initial members of a new cluster, or --join HOST:PORT with the peer address of a running node"
-        )
-    members = members_of(settings.cluster)
+    members = members_of(cluster or {})
     new_id = cluster_id(settings.cluster_name, members, secrets.token_bytes(16) if len(members) == 1 else b"")
     return Identity(new_id, settings.cluster_name, settings.name, random_incarnation(), 0, members)
-
-
-def update_initial_members(disk: Disk, identity: Identity, settings: NodeSettings) -> Identity:
-    """Return `identity` with the initial members that `settings` name, and store it if it changed.
-
-    Call this only for a node that has never voted and has an empty log. Its first list of members may have been a
-    mistake that kept the cluster from forming. The incarnation is kept, so that the first cluster still recognizes the
-    node if it has formed meanwhile and the settings are reverted.
-    """
-    if settings.cluster is None or identity.joins or identity.epoch:
-        return identity
-    configured = new_identity(settings, None)
-    if (configured.cluster_name, configured.members) == (identity.cluster_name, identity.members):
-        return identity
-    return replace_identity(disk, replace(configured, incarnation=identity.incarnation))
-
-
-def adopt_epoch(disk: Disk, identity: Identity, settings: NodeSettings, contact: Hello) -> Identity:
-    """Return `identity` in the epoch of `contact`, whose cluster may have been recreated. The log must be empty.
-
-    A node that was first started as an initial member joins instead if the epoch is new, or if its settings forbid
-    founding the cluster. It also joins a cluster that had other initial members.
-
-    Raises:
-        InvalidSettings: the node has begun to join a different cluster.
-    """
-    is_later_epoch = contact.first_cluster_id == identity.first_cluster_id and contact.epoch > identity.epoch
-    if contact.cluster_id == identity.cluster_id:
-        if identity.joins or settings.initial_cluster_state == "new":
-            return identity
-    elif not is_later_epoch and identity.joins:
-        raise InvalidSettings(
-            f"the data directory holds no data, and was made for another cluster than that of {contact.node}; "
-            "empty it to join"
-        )
-    return replace_identity(disk, replace(new_identity(settings, contact), incarnation=identity.incarnation))

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -13,6 +14,7 @@ from raftkv.net.loopback import HOST
 from raftkv_cli.main import main
 from tests.objects.sites import SECRET, eventually, serves, site_at
 from tests.ports import free_base
+from tests.tls.certificates import settings_for, write_certificates
 
 
 def run(*words):
@@ -47,7 +49,7 @@ class Deployment:
 
     def found(self):
         nodes = self.start("n1", "n2")
-        assert self.bootstrap().stdout.startswith("founded")
+        assert self.bootstrap().stdout.startswith("created")
         eventually(lambda: all(map(serves, nodes)))
         return nodes
 
@@ -123,6 +125,35 @@ def test_only_the_secret_and_the_nodes_own_list_release_it(site):
         assert (refused.exit_code, cause in refused.stderr, started.done()) == (1, True, False)
     assert run("bootstrap", "--cluster", own, *secret).exit_code == 0
     assert serves(started.result())
+
+
+@pytest.mark.long
+def test_embedded_nodes_with_one_name_and_one_certificate_wait_and_create_a_cluster(site, monkeypatch):
+    """The certificate is valid for the name, and for no node's address."""
+    look_up, port, hosts = socket.getaddrinfo, free_base(), []
+
+    def service(host, *arguments, **options):
+        found = hosts if host == "flags.example" else [host]
+        return [place for one in found for place in look_up(one, *arguments, **options)]
+
+    def start(number):
+        hosts.append(f"127.0.0.{number}")
+        own = {"peer": f"{hosts[-1]}:{port}", "join": f"flags.example:{port}", "voters": 3, **tls}
+        return site.node(f"n{number}", **own).start(serving=False)
+
+    monkeypatch.setattr(socket, "getaddrinfo", service)
+    tls = settings_for(write_certificates(site.root / "tls", hosts=["flags.example"]))
+    words = ["bootstrap", "--join", f"flags.example:{port}", "--secret-file", site.root / "secret"]
+    words += [word for name, path in tls.items() for word in (f"--{name.replace('_', '-')}", path)]
+    nodes = [start(1), start(2)]
+    assert "exactly that many" in run(*words, "--yes").stderr
+    nodes.append(start(3))
+    unconfirmed = run(*words)
+    assert (unconfirmed.exit_code, f"n3 at 127.0.0.3:{port}" in unconfirmed.stderr) == (1, True)
+    assert not list(site.root.glob("n*/identity*"))
+    assert run(*words, "--yes").stdout.startswith("created")
+    eventually(lambda: all(map(serves, nodes)))
+    assert run(*words, "--yes").stdout.startswith("the cluster exists")
 
 
 @pytest.mark.parametrize(

@@ -139,7 +139,7 @@ class Site:
 
     def held(self):
         servers = {host: host.process.server for host in self.hosts if host.process}
-        return [host for host, server in servers.items() if server._recoveries and server._recoveries.is_held]
+        return [host for host, server in servers.items() if "takes part in a recovery" in str(server.obstacle())]
 
     def start(self, *hosts):
         for host in hosts:

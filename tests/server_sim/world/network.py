@@ -32,6 +32,8 @@ class Network:
         """The longest time that a packet takes to another machine."""
         self.names = {}
         """The address of each host name."""
+        self.services = {}
+        """The addresses of each name that has any number of them."""
         self.hidden = set()
         """The pairs of a machine and a host name that it cannot resolve."""
         self.has_name_server = True
@@ -70,15 +72,17 @@ class Network:
         return self.names.get(host) if answers and (machine, host) not in self.hidden else None
 
     def resolve(self, host):
-        """Return the address of `host`, or raise as the system's resolver does. Blocks."""
+        """Return the addresses of `host`, or raise as the system's resolver does. Blocks."""
         if not self.has_name_server:
             self._stalled_until_s = SCHEDULER.now_s + NAME_SERVER_TIMEOUT_S
             SCHEDULER.block(NAME_SERVER_TIMEOUT_S)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         SCHEDULER.block(2 * self.delay_s * SCHEDULER.rng.random())
+        if addresses := self.services.get(host):
+            return sorted(addresses, key=lambda address: address != current_process().machine.address)
         if host not in self.names or (current_process().machine, host) in self.hidden:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        return self.names[host]
+        return [self.names[host]]
 
 
 NETWORK = Network()

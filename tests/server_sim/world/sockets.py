@@ -121,8 +121,8 @@ class Poll:
 
 
 def _getaddrinfo(host, port, *arguments, **options):
-    address = host if host[0].isdigit() else NETWORK.resolve(host)
-    return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port or 0))]
+    addresses = [host] if host[0].isdigit() else NETWORK.resolve(host)
+    return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port or 0)) for address in addresses]
 
 
 def install():
