@@ -1,6 +1,7 @@
 """Reads all items of a dict: at one moment for its views, or page by page for `scan`."""
 
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from raftkv.client.url import LONGEST_TIMEOUT_S
@@ -15,7 +16,7 @@ _MATCHED_BYTES: Final = 256
 Page = dict[bytes, bytes]
 
 
-def read_locally(owner: Replicated, *, with_values: bool) -> list[Page] | None:
+def read_locally(owner: Replicated, *, with_values: bool) -> Iterable[Page] | None:
     """Like `read_whole`, in pages, from the state of a node in this process; None if there is none to read.
 
     An asyncio dict leaves this to the node's threads, so that its event loop keeps running.
@@ -23,7 +24,7 @@ def read_locally(owner: Replicated, *, with_values: bool) -> list[Page] | None:
     node = owner._where.node
     if node is None or not isinstance(owner, BlockingObject):
         return None
-    pages: list[Page] | None = node.state.read_hash(owner._key, with_values=with_values)
+    pages: Iterable[Page] | None = node.state.read_hash(owner._key, with_values=with_values)
     return pages
 
 

@@ -6,7 +6,7 @@ later writes.
 
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
 from functools import cached_property
-from itertools import chain, islice
+from itertools import batched, chain
 from typing import Any, Final
 
 from raftkv.objects.base import BlockingObject, run_blocking
@@ -47,8 +47,15 @@ class _View:
         pages = read_locally(owner, with_values=with_values)
         if pages is None:
             pages = [run_blocking(read_whole(owner, with_values=with_values))]
-        self._pages: list[Page | _Part] = [*pages]
+        self._unread: Iterable[Page] = pages
+        """The keys of a large embedded dict are read only when they are needed."""
+        if with_values:
+            self._pages, self._unread = [*pages], ()
+
+    @cached_property
+    def _pages(self) -> list[Page | _Part]:
         """The first loop replaces each page with its elements, so that the data is not held twice."""
+        return [*self._unread]
 
     def _decode(self, page: Page, peek: bool) -> _Part:
         """Return the elements of `page`. With `peek`, a value that does not fit becomes a placeholder."""
@@ -100,6 +107,10 @@ class _View:
         return f"dict_{type(self).__name__.lower()}({self._current()})"
 
 
+def _in_steps(page: Page) -> Iterable[Iterable[bytes]]:
+    return [page] if len(page) <= _KEYS_PER_STEP else batched(page, _KEYS_PER_STEP, strict=False)
+
+
 def _keys_in(fields: Iterable[Any]) -> list[Any]:
     try:
         return list(map(bytes.decode, fields))
@@ -115,8 +126,7 @@ class Keys(_View, KeysView[Any]):
 
     def __iter__(self) -> Iterator[Any]:
         """Decode the keys in steps, because a loop may end early."""
-        fields = chain.from_iterable(self._pages)
-        return chain.from_iterable(map(_keys_in, iter(lambda: [*islice(fields, _KEYS_PER_STEP)], [])))
+        return chain.from_iterable(map(_keys_in, chain.from_iterable(map(_in_steps, self._unread))))
 
     def __contains__(self, key: object) -> bool:
         return sought_field(key) in (self._fields or ())

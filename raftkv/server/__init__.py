@@ -63,4 +63,5 @@ Operations and embedding:
 - `read_only`: the copy of a stopped node's data that a read-only node serves.
 - `starvation`: notices that an embedding program keeps the GIL from its node.
 - `local_reads`: direct reads for the threads of an embedding program.
+- `paused_scans`: those of its reads that it has begun, and may never finish.
 """

@@ -9,12 +9,13 @@ from raftkv.node.replica.replica import Replica
 from raftkv.objects import dictionary
 from raftkv.server import local_reads
 from raftkv.server.local_reads import LocalReader
+from raftkv.server.paused_scans import PausedScans
 from raftkv.server.server import Server
 from raftkv.storage.state.write_back import WriteBackStore
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.objects import test_answer_cache as driven
-from tests.objects import test_cached_reads
+from tests.objects import test_cached_reads, test_paused_scans
 from tests.replica.test_state_drop import test_a_state_that_stops_serving_is_reported as is_reported
 
 
@@ -197,3 +198,9 @@ def a_cell_is_filled_from_a_later_state(patch):
 def a_loop_shares_the_dirty_rows(patch):
     """Later entries change the rows that it has not reached."""
     patch.setattr(WriteBackStore, "lasting_scan", WriteBackStore.scan)
+
+
+@_caught_by(test_paused_scans.test_a_paused_loop_is_finished_soon, "end")
+def a_paused_loop_keeps_the_store_open(patch):
+    """The node cannot be started again."""
+    patch.setattr(PausedScans, "add", lambda scans, scan: None)
