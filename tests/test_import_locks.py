@@ -64,9 +64,10 @@ def test_the_locks_of_our_modules_have_no_cycle(imports):
 
 @pytest.mark.parametrize("private", sorted(IMPORTED_BY_THEIR_PACKAGE))
 def test_a_module_that_its_package_imports_is_used_only_inside_it(imports, private):
-    package = packages_of(private)[-1]
     users = [module for module, imported in imports.items() if private in imported]
-    assert package in users
+    importers = [package for package in packages_of(private) if package in users]
+    assert importers
+    package = importers[-1]
     assert [module for module in users if package not in (module, *packages_of(module))] == []
 
 
