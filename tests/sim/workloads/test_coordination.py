@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from raftkv.sim.cluster import Cluster, PassedSeed, Run, simulate
 from raftkv.sim.faults.plan import stream
-from raftkv.sim.swarm import Rates, draw_swarm
+from raftkv.sim.swarm import Rates, draw_swarm, with_old_log
 from tests.sim.one_seed import run_seed
 from tests.sim.scenarios import COMPACTING, SWARM
 
 QUIET = replace(SWARM, coordination=True, load=replace(SWARM.load, clients=1, think_us=(100_000, 400_000)))
 """Only holders, watchers and workers fail."""
 FAILOVERS = replace(QUIET, rates=Rates(kill=1_500, transfer=700, pause=1_500))
-UPGRADE = replace(QUIET, outdated=(0,), fault_phase_ms=1_500)
+UPGRADE = with_old_log(replace(QUIET, fault_phase_ms=1_500), 8)
 SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500))
 
 
