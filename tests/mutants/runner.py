@@ -1,8 +1,10 @@
-"""Runs mutants and their detectors in worker processes."""
+"""Runs mutants and their detectors: all of them in worker processes, or as many as fit in a time limit."""
 
+import signal
 import time
 import traceback
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from multiprocessing import get_context
 from pathlib import Path
 
@@ -10,8 +12,8 @@ import msgspec
 import structlog
 
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.mutant import Finding, Mutant
-from tests.mutants.selection import select
+from tests.mutants.mutant import Checks, Finding, Mutant
+from tests.mutants.selection import needs_baseline, select
 
 Run = Callable[[str], "Result"]
 
@@ -107,3 +109,52 @@ def results_of(jobs: int, work: list[tuple[Run, str]]) -> Iterator[Result]:
         pending = [pool.apply_async(_quietly, item) for item in work]
         for one in pending:
             yield one.get()
+
+
+class OutOfTime(KeyboardInterrupt):
+    """Ends a search as Ctrl-C would, so that it stops its nodes and deletes its files."""
+
+
+@contextmanager
+def _interrupted_after(seconds: float) -> Iterator[None]:
+    def interrupt(number: int, frame: object) -> None:
+        raise OutOfTime
+
+    previous = signal.signal(signal.SIGALRM, interrupt)
+    signal.setitimer(signal.ITIMER_REAL, seconds, 10)  # It repeats, because a finalizer would swallow the exception.
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
+
+
+def results_within(seconds: float, mutants: list[Mutant], changed: set[Path] | None) -> Iterator[Result]:
+    """Run `mutants` in this process until `seconds` have passed. The search that is interrupted has no result.
+
+    One random search can take minutes, so the mutants with fixed checks come first, and get half of the time.
+    """
+    begin = time.monotonic()
+    fixed = [mutant for mutant in mutants if isinstance(mutant.detector, Checks)]
+    searched = [mutant for mutant in mutants if not isinstance(mutant.detector, Checks)]
+    for kind, last_start in ((fixed, begin + seconds / 2), (searched, begin + seconds)):
+        for run, name in _with_baselines(kind, changed):
+            now = time.monotonic()
+            if now >= last_start:
+                break
+            try:
+                with _interrupted_after(begin + seconds - now):
+                    result = _quietly(run, name)
+            except OutOfTime:
+                return
+            if time.monotonic() >= begin + seconds:  # The interruption may have become a failure of the check.
+                return
+            yield result
+
+
+def _with_baselines(mutants: list[Mutant], changed: set[Path] | None) -> Iterator[tuple[Run, str]]:
+    baselines = set(detectors_of([mutant for mutant in mutants if needs_baseline(mutant, changed)]))
+    for mutant in mutants:
+        yield run_mutant, mutant.name
+        if mutant.name in baselines:
+            yield run_detector, mutant.name

@@ -1,12 +1,12 @@
-"""Chooses the mutants of a short run: those of changed modules, and a rotating sample of the others."""
+"""Chooses and orders the mutants of a partial run. Those of changed modules come first, and the choice rotates."""
 
 import inspect
-import math
 import pkgutil
 import subprocess
 import zlib
 from functools import partial
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -14,9 +14,6 @@ import pytest
 from tests.mutants.mutant import Checks, Mutant, Simulations
 
 ROOT = Path(__file__).resolve().parents[2]
-
-QUICK_SHARE = 1 / 3
-"""The share that runs of those mutants that need no simulated cluster and belong to no changed file."""
 
 
 def source_checksum(root: Path = ROOT) -> int:
@@ -83,13 +80,16 @@ def select(mutants: list[Mutant], sample: int | None, rotation: int, changed: se
     """
     affected = {mutant.name for mutant in mutants if changed is None or files_of(mutant) & changed}
     slow = [mutant for mutant in mutants if isinstance(mutant.detector, Simulations)]
-    quick = [mutant for mutant in mutants if not isinstance(mutant.detector, Simulations)]
-    slow_others, quick_others = ([one for one in kind if one.name not in affected] for kind in (slow, quick))
+    slow_others = [mutant for mutant in slow if mutant.name not in affected]
     places = len(slow) if sample is None else sample
     reserved = min(places // 4, len(slow_others))
     kept = spread([mutant for mutant in slow if mutant.name in affected], places - reserved, rotation)
     kept += spread(slow_others, places - len(kept), rotation)
-    kept += [mutant for mutant in quick if mutant.name in affected]
-    kept += spread(quick_others, math.ceil(len(quick_others) * QUICK_SHARE), rotation)
-    names = {mutant.name for mutant in kept}
-    return [mutant for mutant in mutants if mutant.name in names]
+    left_out = {mutant.name for mutant in slow} - {mutant.name for mutant in kept}
+    return [mutant for mutant in mutants if mutant.name not in left_out]
+
+
+def by_priority(mutants: list[Mutant], rotation: int, changed: set[Path] | None) -> list[Mutant]:
+    """Return the mutants in an order that `rotation` draws, with those of changed files first."""
+    shuffled = Random(rotation).sample(mutants, len(mutants))
+    return shuffled if changed is None else sorted(shuffled, key=lambda mutant: not files_of(mutant) & changed)
