@@ -8,11 +8,25 @@ from raftkv.node.membership import autopilot
 from raftkv.node.membership.leaving import Leaving
 from raftkv.node.membership.votes import Votes
 from raftkv.raft import changes, leader
+from raftkv.sim.trace import Violation
 from tests.membership import test_votes
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
 from tests.sim.test_lifecycle import KEPT_VOTERS
+
+
+def _violating(test, rule):
+    """Return a detector that expects the simulator's checkers to end `test` with a violation of `rule`."""
+
+    def check():
+        try:
+            test()
+        except Violation as violation:
+            raise AssertionError(str(violation)) from violation
+
+    check.__name__ = getattr(test, "func", test).__name__
+    return Checks((check,), rule)
 
 
 @plant("voters-are-limited", by=simulated(KEPT_VOTERS, "voters are limited"))
@@ -31,7 +45,9 @@ def only_the_leaders_setting_counts(patch):
 
 @plant(
     "vote-needs-successor",
-    by=Checks((partial(test_votes.test_a_voter_keeps_its_vote_while_only_a_standby_could_take_it, "kill"),)),
+    by=_violating(
+        partial(test_votes.test_a_voter_keeps_its_vote_while_only_a_standby_could_take_it, "kill"), "keeps voters"
+    ),
 )
 def a_silent_voter_is_always_demoted(patch):
     """Nothing takes its place, so the data is on fewer disks."""
@@ -46,7 +62,7 @@ def a_closing_voter_keeps_its_vote(patch):
 
 @plant(
     "empty-voter-waits",
-    by=Checks((test_votes.test_a_voter_that_returns_empty_votes_only_after_it_has_caught_up,), "inherited"),
+    by=_violating(test_votes.test_a_voter_that_returns_empty_votes_only_after_it_has_caught_up, "empty voter waits"),
 )
 def an_empty_node_inherits_the_vote_of_its_name(patch):
     """The change that admits it leaves it a voter."""
