@@ -112,7 +112,7 @@ def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
             server.communicate()
 
 
-@pytest.mark.parametrize("name", ["embedding", "objects", "transactions", "state-machines", "changing-classes"])
+@pytest.mark.parametrize("name", ["embedding", "objects", "transactions"])
 @pytest.mark.long
 def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
     """The Python blocks of the guide run in order and their assertions hold. Only the ports are changed."""

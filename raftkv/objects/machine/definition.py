@@ -68,7 +68,26 @@ def command[Function: Callable[..., Any]](
 
     Every process that follows the machine runs all commands in the same order. A command must therefore be
     deterministic: it may depend only on the state, its arguments and `Machine.now`. If it raises, its changes are
-    rolled back and the caller gets the exception.
+    rolled back and the caller gets the exception. A command that changes an attribute other than a field, in the
+    instance or in the class, is rolled back too, and raises `InvalidRequest`.
+
+    A call takes two writes to the log, one for the call and one for its effect. Concurrent calls share these writes.
+    A rollback copies the whole state in every process. That is quick only if each field is a scalar, or a dict, list or
+    set of scalars. If you have a large nested state and reject many calls, return the rejection instead of raising.
+
+    Arguments and results are checked and copied, and datetimes arrive in UTC. An argument of the wrong type raises
+    `InvalidRequest` before the call is sent, and a result of the wrong type raises ``TypeError``.
+    docs/reference/stored-classes.md says what happens to an argument without a declared type. A result without a
+    declared type keeps its decimals, UUIDs, dates, times and enum members.
+
+    You can call a new command or version once every program has it. The hash ``NAME:programs`` lists what each program
+    supports, and a crashed client stays listed for at most 30 seconds. But an embedded node stays listed for good. So
+    if the node n3 is gone, delete its field with ``redis-cli hdel NAME:programs n3``. A later release may delete an old
+    version, but must keep the command itself, even if the command only raises.
+
+    If you change a class that a parameter uses, keep the old class for the old version. Otherwise two releases can each
+    make a call that the other cannot read, and both are refused. No call is lost. To recover, give the parameter both
+    types, such as ``str | list[str]``, and handle both in the command.
 
     Args:
         version: The version of this implementation, at least 1. Raise it when the behaviour or signature changes.
@@ -85,7 +104,16 @@ def command[Function: Callable[..., Any]](
 
 
 def query[Function: Callable[..., Any]](function: Function, /) -> Function:
-    """Mark a method of a `Machine` as a query, which must not change the state. Only the calling process runs it."""
+    """Mark a method of a `Machine` as a query, which must not change the state. Only the calling process runs it.
+
+    A query keeps working during an election. A query that changes the state is undone, and raises `InvalidRequest`.
+    Reading a missing key of a ``defaultdict`` is such a change.
+
+    raftkv checks a query's first call for changes, and then every nth call if the serialised state has n KiB. With
+    ``check=True``, or once you have imported `raftkv.testing`, every call is checked. A change by an unchecked call is
+    rolled back before the state is next compared or saved. Until then your process sees the change, and a command whose
+    result depends on the change stops the other programs.
+    """
     setattr(function, _MARK, Mark(function.__name__))
     return function
 
@@ -111,7 +139,10 @@ class MachineBase:
         return self
 
     def close(self) -> None:
-        """Stop following the machine. Its state stays in the cluster."""
+        """Stop following the machine. Its state stays in the cluster.
+
+        If this program has called commands, it saves a snapshot, so that your next release has no calls to replay.
+        """
 
     def __enter__(self) -> Self:
         return self
@@ -122,7 +153,66 @@ class MachineBase:
         self.close()
 
     def snapshot(self) -> bytes:
-        """Serialise the whole state. An override must give equal bytes for equal states and override `restore` too."""
+        """Serialise the whole state. raftkv calls this method to save a snapshot.
+
+        If your state is not in fields, override this method and `restore`, and return equal bytes for equal states.
+        You are then responsible for the format, and raftkv does not compare your state between processes. If the bytes
+        differ each time, as with a timestamp, raftkv can neither detect nor undo a query's changes.
+
+        A state of up to 64 MiB is saved even at the cluster's quota. A state that would load differently is not saved,
+        and raftkv logs ``state_not_saved``. To avoid that:
+
+        - Keep each mutable object in one place.
+        - Keep values true to their annotations. For example, do not store 2.5 in an ``int``.
+        - Give nested objects no attributes besides their fields.
+        - Write 0.0 rather than 0 in the ``float`` fields of nested Structs and dataclasses.
+
+        A value may load as an equal value of its declared type, such as a tuple in a ``list`` field as a list. raftkv
+        then logs ``state_converted``, except for an ``int`` in a ``float``. With ``check=True``, a command after which
+        a container would change its kind is refused.
+
+        A Struct with ``omit_defaults=True`` is saved without the fields that have their default. If you change a
+        default, those records get the new default. raftkv logs ``default_changed``, unless fields or types change in
+        the same release. If the state also has a set, you may get `UnknownFormat` instead, and need a migration.
+
+        **State without declared types.** If an annotation would not restore a value, such as a decimal in a bare
+        ``dict``, raftkv saves a *typed snapshot*, which also stores the value's type. Typed snapshots are much slower
+        to save and to roll back. They support the tagged types of docs/reference/stored-classes.md, ``bytearray``,
+        ``Counter``, ``OrderedDict``, the enums and records that the machine's annotations or module name, and a
+        ``defaultdict`` whose factory is such a type. Import a record's module before you open the machine, or the
+        record's class counts as deleted. Later edits have these effects:
+
+        - You can declare a scalar type, such as a decimal, a date or an enum, in a rolling deployment, and roll back.
+        - You can also declare a set, a tuple or a record. But once the new class has saved such values, the old class
+          no longer opens the machine. To go back, keep the declaration, or pass ``accept_changes=True`` once, which
+          turns the values into lists and dicts. The same applies whenever you remove such a declaration.
+        - If you remove the declaration of a scalar type, the values keep their type. If your program no longer has
+          their enum, members become their values.
+        - If you rename a class, values take the only new class with the same fields, or with the same members. You can
+          also name the class with an alias, ``Old = New``.
+        - If you delete an enum or a member, or make an untyped list a set, you need ``accept_changes=True``, which
+          turns the values into plain ones.
+        - If you renumber an enum or delete a record's class, you need a migration or ``accept_changes=True``. With
+          that option, members keep their names, and records become plain values.
+        - If you drop a record's field, add a required field, or make the constructor reject or alter the stored
+          fields, you need a migration.
+
+        A typed snapshot also keeps a *call history*: the last state that needed no types, and the successful calls
+        since. The history is discarded when it reaches 512 KiB compressed, after a migration, once every value has
+        exactly its declared type, and by ``raftkv history purge``. So what an edit does can depend on the machine's
+        age. An edited class replays the history in three cases:
+
+        1. You pass ``accept_changes=True``. The replayed state is then always used. For example, if a command now
+           charges a fee, past calls pay the fee too.
+        2. The class would lose a type, or cannot load the snapshot and has no ``migrate_fields``. The replayed state is
+           used only if it equals the snapshot's data.
+        3. ``migrate_fields`` raises, or its result does not load. The replayed state is used if it equals the
+           snapshot's data. It is also used if the hook has migrated the state from which the replay starts, and the
+           replay reproduces every saved value, possibly in a renamed field.
+
+        In a replay, every call must succeed, and ``migrate_fields`` receives only the starting state, which is often
+        empty. A replay that changes the data or replaces a migration logs ``state_recomputed``.
+        """
         return msgspec.msgpack.encode({name: getattr(self, name) for name in definition_of(type(self)).fields})
 
     def restore(self, snapshot: bytes) -> None:

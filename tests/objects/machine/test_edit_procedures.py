@@ -1,4 +1,4 @@
-"""The procedures of the guide to changing classes, on real nodes. Commands and programs are taken from the guide."""
+"""The procedures for changing a machine's class, on real nodes. Commands and programs are taken from the guide."""
 
 import re
 import sys
@@ -16,7 +16,7 @@ from tests.history.commands import main, position, run
 from tests.waiting import run_program
 
 pytestmark = pytest.mark.long
-GUIDE = (Path(__file__).parents[3] / "docs/guides/changing-classes.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[3] / "docs/guides/state-machines.md").read_text(encoding="utf-8")
 PRICE = Decimal("7.50")
 
 
@@ -71,7 +71,7 @@ def section(title, peer):
 
 
 def commands_in(text):
-    return [line.split() for line in re.findall(r"^raftkv (.*)$", text, re.MULTILINE)]
+    return [line.split() for line in re.findall(r"^ *raftkv (.*)$", text.replace("\\\n", ""), re.MULTILINE)]
 
 
 def run_offline(arguments):
@@ -83,12 +83,12 @@ def test_a_rehearsal_migrates_only_the_copy(make_node, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     node = make_node().start()
     add_as(Declared, node)
-    text = section("Rehearsing an edit", f"{HOST}:{Ports.free(1).peer[0]}")
+    text = section("Rehearse an edit", f"{HOST}:{Ports.free(1).peer[0]}")
     create, restore = commands_in(text)
     run(node, *create)
     run_offline(restore)
     imports = "from dataclasses import field\nfrom decimal import Decimal\nimport raftkv\n"
-    Path("shop.py").write_text(imports + re.findall(r"class Prices.*?\n\n\n", GUIDE, re.DOTALL)[-1])
+    Path("shop.py").write_text(imports + re.search(r"(?ms)^class Prices.*?(?=^```)", GUIDE)[0])
     [program] = re.findall(r"```python3\n(.*?)```", text, re.DOTALL)
     assert "cents={'tea': 750}" in run_program([sys.executable, "-c", program]).stdout
     assert add_as(Declared, node) == 2 * PRICE
@@ -99,7 +99,7 @@ def test_a_backup_of_an_earlier_moment_takes_a_migration_back(make_node, tmp_pat
     peer = f"{HOST}:{Ports.free(1).peer[0]}"
     with make_node(peer=peer) as node:
         add_as(Bare, node)
-        create, restore = commands_in(section("Taking a migration back", peer).replace("10m", position(node)))
+        create, restore = commands_in(section("Undo a migration", peer).replace("10m", position(node)))
         add_as(Cents, node)
         with pytest.raises(UnknownFormat):
             add_as(Bare, node)
