@@ -78,6 +78,36 @@ def test_a_member_without_a_leader_is_not_refused_by_its_contact_as_another_node
     run(main())
 
 
+def test_a_member_that_loses_its_leader_later_does_not_dial_a_restored_backup(monkeypatch):
+    """It would meet a later epoch without having a leader, and stop for good."""
+    own_id, sought = b"o" * 16, []
+    restored = Hello(1, b"r" * 16, "n1", 1, 1, 0, "h:1", "h:2", b"", epoch=1, first_cluster_id=own_id)
+    member = Hello(1, own_id, "n2", 1, 1, 0, "h:3", "h:4", b"", first_cluster_id=own_id)
+    raft = SimpleNamespace(leader="n2", view=SimpleNamespace(nodes=("n1", "n2", "n4")))
+    leaders = iter(("n2", None))
+
+    async def sleep(seconds):
+        if sought:
+            raise TimeoutError
+        raft.leader = next(leaders)
+
+    async def answers(settings, contact, process):
+        return {Address("h", 2): restored, Address("h", 4): member}
+
+    monkeypatch.setattr(topology, "ask_all", answers)
+    monkeypatch.setattr(topology, "asyncio", SimpleNamespace(tasks=SimpleNamespace(sleep=sleep)))
+    own = SimpleNamespace(
+        _settings=None,
+        _network=SimpleNamespace(info=peer_doubles.facts("n4")),
+        _identity=Identity(own_id, "raftkv", "n4", 1, 0, ()),
+        seek=lambda node, address: sought.append((node, address)),
+    )
+    node = SimpleNamespace(replica=SimpleNamespace(raft=raft, machine=SimpleNamespace(shards=None)))
+    with pytest.raises(TimeoutError):
+        asyncio.run(topology.Topology._keep_asking(own, node, Address("service", 2), False))
+    assert sought == [("n2", "h:4")]
+
+
 def test_each_address_of_a_name_is_asked_but_the_nodes_own(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     look_up = socket.getaddrinfo
 
