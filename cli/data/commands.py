@@ -25,6 +25,7 @@ from raftkv.errors import ReplyError
 from raftkv.support.slots import HOME_SLOT, SLOTS
 from raftkv_cli.config.server_option import open_client, read_only_option, server_option
 from raftkv_cli.config.value_types import Seconds
+from raftkv_cli.data import details
 from raftkv_cli.data.export_steps import db_option, export_options, export_to
 from raftkv_cli.data.input_file import STANDARD_STREAM, open_input
 from raftkv_cli.data.summary import print_summary
@@ -36,7 +37,7 @@ _timeout_option = partial(
 )
 
 
-@click.command()
+@click.command(epilog=details.EXPORT)
 @export_options
 @click.option("--allow-stale", is_flag=True, help="Export even without a quorum. Acknowledged writes may be missing.")
 @click.option("--without", multiple=True, metavar="GROUP", help="Leave out a group that is lost. Repeatable.")
@@ -56,10 +57,10 @@ def export(
 ) -> None:
     """Write all keys to FILE or standard output.
 
-    The export shows one moment, with every write that was acknowledged before the command started. `raftkv import`
+    The export shows one point in time, with every write acknowledged before the command started. `raftkv import`
     reads its JSON Lines. It has no users, tasks, locks or leased registry keys; `raftkv backup` copies a whole cluster.
     The exit code is 1 if it leaves out unfinished tasks or schedules. The export of a sharded cluster has all groups, each
-    at its own moment.
+    at its own point in time.
 
     `raftkv export --format resp | redis-cli --pipe` loads the keys into Redis, and replaces those of the same names.
     """
@@ -85,7 +86,7 @@ def _leave_out(admin: Admin, names: tuple[str, ...], slots: range) -> tuple[Admi
     return at_group(admin, others[0]), tuple(omitted)
 
 
-@click.command(name="file")
+@click.command(name="file", epilog=details.IMPORT_FILE)
 @click.argument("file", type=click.Path(allow_dash=True))
 @click.option("--replace", is_flag=True, help="Overwrite keys that exist in the cluster, instead of reporting them.")
 @db_option(help="Import a file with one database into this one.  [default: the file's, or 0]")

@@ -25,6 +25,7 @@ from raftkv_cli.config.server_option import (
     with_hint,
 )
 from raftkv_cli.output import print_line, write_result
+from raftkv_cli.shell import details
 from raftkv_cli.shell.arguments import ShellCommand
 from raftkv_cli.shell.batches import batches_of
 from raftkv_cli.shell.history import History, history_path, is_secret
@@ -238,6 +239,7 @@ def _run_interactive(shell: Shell, words: list[bytes], repeat: int) -> None:
 
 @click.command(
     short_help="Run Redis commands, interactively or from a script.",
+    epilog=details.SHELL,
     cls=ShellCommand,
 )
 @click.argument("command", type=BYTES, nargs=-1, metavar="[COMMAND [ARG…]]")

@@ -17,6 +17,19 @@ or [a file](../operations/configuration.md) too.
 
 Options follow the command's name, and every word after `--` is data. If an option that takes one value is repeated, the
 last value is used, with a warning. Tables fit a terminal; in a pipe or file they have every column and one line per row.
+
+Several `--cluster` options add up, and may overlap. A second `--config` is refused, and so is a second `--db` for a
+command that writes or exports. `-h` shows the help, so name a host with `--server`. Write `--` before the program that
+`lock` or `elect` runs, as in `raftkv lock nightly -- backup.sh -h db`.
+
+Without `--server`, a command uses 127.0.0.1:7001, or another node of the development cluster if that node is down. If
+you give a password, the command fails over only to running nodes that `raftkv cluster start` has recorded, so that the
+password cannot reach a stranger's port. The command looks for that record in `./raftkv-data`, in
+`RAFTKV_DEVELOPMENT_DATA_DIR`, or in the `data_dir` under `[development]` of the settings file.
+
+When `raftkv` suggests a next command, the suggestion repeats your `--server`, user, password file and TLS files, so you
+can paste it into another shell. A suggestion never contains a password. If you have no password file, set
+`RAFTKV_PASSWORD` in that shell. A command that a node's log suggests lacks these options, so add them yourself.
 """
 _COMMON_FROM = 3
 _MAX_REPEATED_CHARACTERS = 60

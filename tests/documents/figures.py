@@ -54,6 +54,11 @@ def marked(report, scenario, label, system="raftkv"):
     return number(figure.median) + marks(figure)
 
 
+def rounded(value):
+    """Return `value` with two significant digits, because a repeated run confirms no more."""
+    return f"{float(f'{value:.2g}'):,g}"
+
+
 def millions(value):
     return f"{value / 1e6:.1f}"
 
@@ -70,11 +75,14 @@ def headlines():
         ("SET/s, 64 clients", "SET, 64 clients"),
         ("linearizable GET/s, 64 clients", "GET, 64 clients"),
     ):
-        yield Quote(f"| {row} |" + " {} |" * 3, *(marked("", "SET and GET", label, one) for one in SYSTEMS))
-    outage = partial(median, "", "Leader killed", OUTAGE)
-    yield Quote("| write outage, leader killed (median) | {} ms | {} ms | no failover |", outage(), outage("etcd"))
-    frozen = partial(median, "", "Leader frozen", OUTAGE)
-    yield Quote("| the same, leader's machine failed | {} ms | {} ms | no failover |", frozen(), frozen("etcd"))
+        rates = [figures_of("")["SET and GET", label, one] for one in SYSTEMS]
+        yield Quote(f"| {row} |" + " {} |" * 3, *(rounded(rate.median) + marks(rate) for rate in rates))
+    for row, scenario in (
+        ("write outage, leader killed (median)", "Leader killed"),
+        ("the same, leader's machine failed", "Leader frozen"),
+    ):
+        outages = [rounded(median("", scenario, OUTAGE, system)) for system in ("raftkv", "etcd")]
+        yield Quote(f"| {row} |" + " {} ms | {} ms | no failover |", *outages)
 
 
 def requests():

@@ -85,7 +85,7 @@ def with_plain_pipes(text):
 
 
 def navigation():
-    """Return the pages that only the index's opening links to, and then a section for each of its headings."""
+    """Return a section for each of the index's headings that a list of pages follows."""
     index = DOCS / "README.md"
 
     def pages(text, source=index):
@@ -97,10 +97,8 @@ def navigation():
         linked = pages(PYTHON_API.read_text(encoding="utf-8"), PYTHON_API)
         return {"Python API": [page, *(one for one in linked if Path(one).match("api-*.md"))]}
 
-    opening, *sections = index.read_text(encoding="utf-8").split("\n## ")
-    listed = pages("\n".join(sections))
-    first = [page for page in pages(opening) if page not in listed]
-    return [{"Home": index.name}, *first, *({text.splitlines()[0]: [*map(entry, pages(text))]} for text in sections)]
+    sections = [text for text in index.read_text(encoding="utf-8").split("\n## ") if re.match(r".*\n\n- \[", text)]
+    return [{"Home": index.name}, *({text.splitlines()[0]: [*map(entry, pages(text))]} for text in sections)]
 
 
 def copy_pages():

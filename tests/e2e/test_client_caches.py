@@ -143,7 +143,7 @@ def test_a_node_with_the_setting_serves_a_cache_and_reports_one_version():
 
 @pytest.mark.long
 def test_the_example_of_the_guide_reads_from_its_cache():
-    [code] = re.findall(r"^```python\n(import redis\n.*?)^```$", GUIDE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
+    [code] = re.findall(r"^```py\n(import redis\n.*?)^```$", GUIDE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
     with Cluster(1, emulate_redis="7.4") as cluster:
         run_program([sys.executable, "-c", code.replace("7001", address_of(cluster.leader).partition(":")[2])])
         with connect(cluster.leader) as client:

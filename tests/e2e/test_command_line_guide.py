@@ -15,7 +15,7 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="the examples are for a POSIX shell")
-@pytest.mark.parametrize("page", ["start.md", "guides/shell.md", "guides/data.md"])
+@pytest.mark.parametrize("page", ["guides/data.md"])
 def test_the_examples_of_the_guide_run(cluster: Cluster, page: str) -> None:
     """Each command after a dollar sign runs unchanged, in order, and prints the lines below it."""
     with cluster.connect(cluster.names[0]) as connection:

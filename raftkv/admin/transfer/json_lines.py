@@ -1,4 +1,4 @@
-"""The JSON Lines format of `raftkv export`, which docs/reference/data-tools.md describes.
+"""The JSON Lines format of `raftkv export`, which `raftkv help export` describes.
 
 A file that has the opening line must have the closing line too, so a truncated export is never taken for a whole one.
 This module checks the shape of each line, and `checked_file` the limits and what spans lines.
