@@ -30,7 +30,8 @@ Every other line has these fields. The first three are required.
 A collection is written in parts of up to 1,000 elements or about 1 MiB, so it never has to fit in memory.
 
 If the export exits with 1 because of unfinished tasks, the last line gives their number as `tasks_left_out`. An import
-of that file copies the keys, and exits with 1 too. With --db, only the tasks of that database count.
+of that file copies the keys, and exits with 1 too. With --db, only the tasks of that database count. With the --match
+of `raftkv backup export`, no tasks count.
 
 The remaining rules are for --format resp. The target must be a single server, because `redis-cli --pipe` does not follow
 the redirections of Redis Cluster. Clients of Redis can see an incomplete collection during the load. Expiry times are

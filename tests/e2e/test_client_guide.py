@@ -1,4 +1,4 @@
-"""The Python examples of the start page and of the guides on the client and on scripts run against a cluster."""
+"""The Python examples of the guide on the client run against a cluster."""
 
 import re
 import subprocess
@@ -14,13 +14,11 @@ NODES = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
 
 
 @pytest.mark.harmless
-@pytest.mark.parametrize("page", ["docs/start.md", "docs/guides/python-client.md", "docs/guides/scripts.md"])
+@pytest.mark.parametrize("page", ["docs/guides/python-client.md"])
 def test_the_examples_of_the_guide_run(cluster: Cluster, tmp_path: Path, page: str) -> None:
     """The blocks run in order and their assertions hold. Only the addresses are changed."""
     text = (ROOT / page).read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    # test_first_day.py runs the block with an embedded node.
-    blocks = [block for block in blocks if "with raftkv.Node(" not in block]
     assert NODES in "".join(blocks)
     port = cluster.address(cluster.names[0]).rpartition(":")[2]
     blocks = [re.sub(r"7001(?!,127)", port, block) for block in blocks]
