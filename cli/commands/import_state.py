@@ -15,6 +15,20 @@ from raftkv_cli.redis_import.command import redis
 
 FILE = UserPath(exists=True, dir_okay=False)
 
+_PYSYNCOBJ_DETAILS = """\
+docs/guides/pysyncobj.md has the steps for a cluster with fixed members. If your program uses dynamicMembershipChange
+and keeps files, the following order lets the programs make calls as soon as they start.
+
+Find the leader, and stop all programs. On the leader's machine, write a factory that returns the object with its usual
+address and settings, but with an empty otherNodes. Run this command there, and then start the program there, also with
+an empty otherNodes. Start the other programs. Once they have joined, put otherNodes back on the first node.
+
+If the state contains classes that your main script defines, import from within your program instead. Call
+takeOver("old.journal", "old.dump") on the object, without waiting for isReady().
+
+The compressed state may take up to 30 MiB.
+"""
+
 
 class _ImportGroup(click.Group):
     """Runs `default_command` unless another subcommand is named."""
@@ -40,7 +54,7 @@ import_.add_command(file_command)
 import_.add_command(redis)
 
 
-@import_.command()
+@import_.command(epilog=_PYSYNCOBJ_DETAILS)
 @click.option(
     "--factory",
     required=True,

@@ -23,7 +23,7 @@ def visit(port):
 
 
 @pytest.mark.long
-def test_the_count_continues_and_the_fenced_program_exits(tmp_path):
+def test_the_count_continues_and_the_replaced_program_exits(tmp_path):
     program = GUIDE.read_text().partition("```py\n")[2].partition("```")[0].replace("= 300", "= 0")
     ports, processes = Ports.free(2), []
     (tmp_path / "backups").mkdir()
@@ -38,6 +38,6 @@ def test_the_count_continues_and_the_fenced_program_exits(tmp_path):
             stack.callback(process.kill)
             assert wait_until("the program", lambda port=port: visit(port)) == b"%d\n" % number
         old, new = processes
-        assert b"fenced" in old.communicate(timeout=DEADLINE_SECONDS)[1].splitlines()[-1]
+        assert b"taken over" in old.communicate(timeout=DEADLINE_SECONDS)[1].splitlines()[-1]
         new.terminate()
         assert (old.returncode, new.wait(DEADLINE_SECONDS)) == (1, 0)

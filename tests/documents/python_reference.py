@@ -9,6 +9,7 @@ import re
 
 from raftkv import errors
 from raftkv.client.commands import Commands
+from raftkv.objects import syncobj
 from tests.documents.declarations import (
     Function,
     call,
@@ -53,11 +54,12 @@ CONTENTS = {
     "api-tasks.md": "Tasks Task TaskHandle TaskInfo Job Retry Fail SoftTimeout AsyncTasks AsyncTask AsyncTaskHandle",
     "api-fs.md": "FileSystem",
     "api-testing.md": "Cluster TaskAttempt",
+    "api-syncobj.md": "SyncObj SyncObjConf",
 }
 """What each page describes, beginning with its main class."""
 
 _CONSTRUCTED = {names.split()[0] for names in CONTENTS.values()} - {"Client", "AsyncClient"}
-_CONSTRUCTED |= {"AsyncTasks", "Retry", "If", "Put", "Delete", "Range"}
+_CONSTRUCTED |= {"AsyncTasks", "Retry", "If", "Put", "Delete", "Range", "SyncObjConf"}
 """The classes that programs call. Programs get all other objects from raftkv, so those constructors are private."""
 
 _HEAD = """# Python API
@@ -88,6 +90,8 @@ def _exports():
         for name in module.__all__:
             if inspect.isfunction(value := getattr(module, name)) or inspect.isclass(value):
                 yield f"{module.__name__}.{name}", value
+    for kind in syncobj.SyncObj, syncobj.SyncObjConf:  # the package's other names are as in PySyncObj
+        yield f"{syncobj.__name__}.{kind.__name__}", kind
     for name in definitions(errors.__name__):
         if inspect.isclass(value := getattr(errors, name)) and not name.startswith("_"):
             yield f"{errors.__name__}.{name}", value

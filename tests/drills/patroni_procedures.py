@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.drills.patroni_cluster import COMMANDS, LAUNCHER, PatroniCluster
 from tests.waiting import run_program, wait_until
 
-GUIDE = Path(__file__).parents[2] / "docs/operations/patroni.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/pysyncobj.md"
 
 
 def start_on_pysyncobj(cluster):

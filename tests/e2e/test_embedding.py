@@ -223,7 +223,7 @@ def test_the_guides_three_programs_survive_a_kill(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_guides_autoscaled_program_leaves_the_cluster_at_sigterm(tmp_path: Path) -> None:
-    guide = (ROOT / "docs/guides/ephemeral-nodes.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/guides/without-a-disk.md").read_text(encoding="utf-8")
     [recipe] = [block for block in re.findall(r"```py\n(.*?)```", guide, re.DOTALL) if "name=hostname" in block]
     lasting, own = Ports.free(2).peer
     program = f"""

@@ -61,7 +61,7 @@ def run_project(directory, files, **variables):
 
 def test_the_guide_on_testing(tmp_path):
     shop, first, conftest, *others = blocks("testing", "python")
-    assert len(first.splitlines()) <= 10
+    assert len(first.removeprefix("# test_shop.py\n").splitlines()) <= 10
     files = {"shop.py": shop, "conftest.py": conftest, "test_early.py": project_file("wider_scopes")}
     run_project(tmp_path, {**files, "test_first.py": first, "test_others.py": "\n".join([IMPORTS, *others])})
 

@@ -6,6 +6,22 @@ Invariants:
   scheduled backup has left is none.
 - The restored state is uploaded as a full backup before the node serves. So its first write already has a base, however
   soon the machine is lost again.
+
+The backup of a larger or sharded cluster is refused. So is a location that is missing, unreachable, damaged or forked;
+the directory then stays empty. A node whose directory has data starts with that data, with these exceptions:
+
+- It does not start if the backup shows that a later run has continued the data, or that the directory is an earlier copy.
+- If the location is missing, or silent for 3 seconds, it starts, but stops without an upload if it later finds such a run.
+- If it has writes that were never uploaded, and no later run has written, it starts, and so forks the backup.
+
+The node looks for another cluster in the location as it starts, and three more times within three minutes.
+
+The full backup of each start counts towards `backup_keep`. So that a crash loop cannot delete every good backup, the
+node also keeps the first backup of each `backup_every_ms` period, with its log segments, for `backup_keep - 1` periods.
+
+The last upload at a stop continues while it progresses, and gives up after about a minute if the store hangs. A second
+SIGTERM or Ctrl-C limits the upload to 8 seconds in all. With `history_ms=0` there is no continuous backup, so a crash
+loses all writes since the last full backup.
 """
 
 from collections.abc import Callable, Collection

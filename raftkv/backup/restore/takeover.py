@@ -4,6 +4,19 @@
 2. Write a higher claim.
 3. Read the location again, and apply the remaining pieces.
 4. Publish a new log, whose files all name the claim. Check the claim once more, before retention may run.
+
+Such a node refuses further members, sharding and `RAFTKV.ACK leader`, and its reply to HELLO has the field `take_over`.
+Besides the requests for calls, it reads one file a minute, uploads every `backup_log_ms` while a lock is held, and makes
+a full backup after every 5,000 uploads. If its claim is deleted, it stops answering, and uploads whatever the backup has
+lost. It can be restarted once `raftkv backup verify` succeeds.
+
+While the destination is down, a read gets CLUSTERDOWN, but PING, the status and local reads are answered. A write gets
+UNCERTAIN after `request_timeout_ms`, and takes effect if this instance reaches the destination again. A pop, or a script
+that may write, waits for its outcome for up to 10 minutes.
+
+A request that S3 leaves unanswered for a second is sent again. The node waits longer for a large upload or a store that
+is always slow, so a write of 500 kB whose upload is lost can still end as uncertain. If all open connections go silent
+at once, as when a NAT gateway restarts, calls can fail for about 20 seconds.
 """
 
 import time

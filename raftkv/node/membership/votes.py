@@ -9,6 +9,10 @@ cluster does not need. The number is `voters`, which also limits promotions, or 
 - The number is not stored. It is the largest `voters` among the connected members, so it does not depend on which of
   them leads, and a cluster that is recovered or restored keeps it. A leader of release 2.0 promotes every learner.
 
+Without `voters`, an initial member keeps its vote while it is down, even if it was last started with `join`. An
+ephemeral voter that joined becomes a learner after about 3 seconds of silence, if `min_voters` voters then remain, and
+the next node of its name votes once it has caught up, even with `standby`.
+
 `autopilot` applies the rule to missing voters, and `leaving` to closing ones. This module is pure.
 """
 

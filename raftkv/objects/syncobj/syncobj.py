@@ -57,18 +57,98 @@ _events = event_logger()
 class SyncObj(pysyncobj.SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     """An object replicated across processes. Subclass it, and mark the methods that change it with `replicated`.
 
+    This class has the interface of PySyncObj's class, and docs/guides/pysyncobj.md says how to switch. The rules below
+    are those that differ. You may keep importing ``pysyncobj``'s submodules, such as ``node`` and ``transport``.
+
+    **Calls**
+
+    - If a method raises, all nodes keep the changes that it has made so far. With raftkv's decorators, a waiting caller
+      gets the method's exception. With PySyncObj's decorators, which the batteries use, the caller gets a
+      `SyncObjException` whose ``__cause__`` is that exception. A callback gets the exception in place of a
+      `FAIL_REASON`.
+    - The arguments of a call may take up to 30 MiB. A synchronous call from a callback or from ``_onTick`` would
+      deadlock, and raises `SyncObjException`.
+    - In a replicated method, ``raftLastApplied + 1`` and ``raftCommitIndex`` are the position of the call, and
+      ``raftCurrentTerm`` is the term in which the call was made. These are equal on all nodes, also during a replay and
+      in ``getStatus``. Positions increase, but are large and not consecutive.
+    - ``_isLeader``, ``_getLeader``, ``selfNode``, ``otherNodes``, ``readonlyNodes``, ``hasQuorum``,
+      ``isNodeConnected``, ``isReady`` and the rest of ``getStatus`` differ between nodes. A replicated method must not
+      store them, and logs a warning when it first reads one.
+    - An attribute that you add after the constructor survives the loading of a snapshot. A number, string, boolean or
+      None that no replicated method has assigned keeps this process's value. Any other attribute takes the snapshot's
+      value, if the snapshot has one.
+    - A program that lacks the cluster's code version logs that, and stops applying calls until you update the program.
+    - ``ReplList.pop()`` without a position removes the last item, and ``ReplSet.pop()`` removes the same member on every
+      node.
+
+    **Starting and stopping**
+
+    - The constructor returns once the node is reachable. If the address or the files are in use, the node retries as
+      `conf` says: in the constructor with ``autoTick=False``, and otherwise in ``waitReady``.
+    - The object starts to apply calls when your own constructor finishes, or earlier if ``isReady``, ``doTick`` or a
+      synchronous call needs the state.
+    - ``destroy_synchronous`` returns once the address and the files are released. An object that still runs at exit
+      serves your ``atexit`` handlers, and then stops.
+    - ``isReady()`` becomes false if the node was removed, its disk has failed, or it cannot apply a call. The error of
+      each later call gives the cause.
+    - A node votes and stores entries even if you stop calling ``doTick``. If that node leads, it transfers the
+      leadership after ``raftMaxTimeout``.
+
+    **Files and membership**
+
+    - ``journalFile="x"``, or else ``fullDumpFile="x"``, stores everything in the directory ``x.raftkv``. If you add a
+      journal later, the node keeps its directory. If you stop naming the journal, the node starts empty.
+    - Nodes can move to new addresses with their files, even all at once. Do not give a vacated address to a new node.
+    - A node that has lost its directory rejoins with an empty one, if the other nodes have a majority. Until its vote
+      counts again, the node is not ready, and does not count for ``hasQuorum``. If nodes have moved since the cluster
+      was created, remove the node instead, and add one at an unused address.
+    - If half of the directories or more are lost, such as one of two, you need ``raftkv recover``.
+    - With ``dynamicMembershipChange``, a new node joins by itself if the nodes that it lists are running, and is ready
+      once it has caught up. If such a node has no files, it gives up its vote while it is away.
+    - A cluster of two cannot remove its stopped member. The request fails after a second, and logs ``change_refused``.
+      Start that member before you remove it, or run ``raftkv recover``.
+    - A removed node stops. To bring the node back, add it again, and then restart its program.
+    - If a node has always run alone, its files are refused when `otherNodes` names others. Start the node alone, and add
+      the others. A node without `otherNodes` and without files rejoins a cluster that dials it.
+    - A read-only node is a member without a vote, so it needs a majority to join, but only outgoing connections. It
+      leaves at ``destroy`` or at exit, and the leader removes a killed one after 20 seconds. If you remove a read-only
+      node that still runs, the node joins again, as long as it knows the address of a voter.
+
+    **Subclasses**
+
+    You can override public methods such as ``doTick``, ``getStatus`` and ``destroy``, and these private ones:
+
+    - ``_onTick`` runs in every tick. If it raises in the object's own thread, that thread logs the exception and
+      continues. ``_checkCommandsToApply`` runs in every tick too, but cannot hold calls back.
+    - ``_destroy`` and ``destroy_synchronous`` call your ``destroy``. ``_doDestroy`` and a consumer's ``_destroy`` run
+      once, after the node has stopped.
+    - ``_applyCommand`` and ``_getFuncName`` run when this process calls a replicated method.
+    - ``_getStatus``, ``_addNodeToCluster``, ``_removeNodeFromCluster``, ``_setCodeVersion`` and ``_transferLeadership``
+      run for the commands of ``syncobj_admin``.
+    - ``_SyncObj__setState``, ``_SyncObj__onBecomeLeader``, ``_SyncObj__onLeaderChanged``,
+      ``_SyncObj__onNodeConnected``, ``_SyncObj__onNodeDisconnected`` and the last two's counterparts for read-only nodes
+      run in a tick after the event, and cannot prevent the event.
+
+    An override of any other private method, such as ``_SyncObj__onMessageReceived``, or of the transport's ``send``
+    would never run. So the constructor refuses the override, and names it. An override that only logs and calls the
+    original is accepted, with the warning ``override_not_called``.
+
     Args:
         selfNode: This node's ``host:port``, or None for a read-only node that does not vote.
         otherNodes: The addresses of the other nodes.
         conf: The configuration.
         consumers: Other objects to replicate, such as a `ReplDict`.
-        transportClass: A subclass of `TCPTransport` that adds commands for `TcpUtility`.
+        transportClass: A subclass of `TCPTransport` that adds commands for `TcpUtility`, with
+            ``setOnUtilityMessageCallback``. The commands run in ticks, and a request may hold up to 4 KiB of strings,
+            numbers, booleans and None. The subclass may also override ``destroy``, ``_onUtilityMessage`` and
+            ``_utilityCallback``. Overrides of ``_connectIfNecessary`` and ``_connectIfNecessarySingle`` are accepted but
+            not needed, because the node reconnects by itself.
 
     Raises:
         InvalidSettings: An option is invalid or unsupported, such as `nodeClass` or `transport`, or a subclass
             overrides a method that would never be called.
         StorageError: The data directory is unusable.
-        SyncObjException: An attribute cannot be replicated.
+        SyncObjException: An attribute cannot be replicated. The message names the attribute.
     """
 
     def __init__(

@@ -6,6 +6,7 @@ Invariants:
 
 - The data is replaced only if the backup has all that is known to have been acknowledged from it.
 - It is moved to a hidden subdirectory. That is deleted at the next start, but never if it was written without `take_over`.
+  The former is `.previous`, and the latter `.before-take-over-*`, which the operator may delete.
 """
 
 import re

@@ -1,5 +1,6 @@
 """PySyncObj-style programs as processes, on raftkv and, with only the import changed, on PySyncObj."""
 
+import os
 import re
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.documents import transcript
 from tests.objects.syncobj.conftest import addresses
 
 ROOT = Path(__file__).parents[3]
@@ -77,15 +79,15 @@ def test_a_call_happens_once_though_the_leader_is_killed() -> None:
 
 @pytest.mark.long
 def test_the_example_of_the_guide_runs(tmp_path: Path) -> None:
-    """The example of docs/guides/pysyncobj.md runs. Only the port is changed."""
+    """The example of docs/guides/pysyncobj.md prints what the page shows. Only the port is changed."""
     guide = (ROOT / "docs/guides/pysyncobj.md").read_text(encoding="utf-8")
-    [block] = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
-    program = tmp_path / "guide.py"
-    program.write_text(block.replace("127.0.0.1:4321", addresses(1)[0]), encoding="utf-8")
+    (tmp_path / "page.md").write_text(guide.replace("127.0.0.1:4321", addresses(1)[0]), encoding="utf-8")
+    variables = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+    command = [sys.executable, transcript.__file__, "page.md"]
     ended = subprocess.run(
-        [sys.executable, str(program)], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+        command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=60, check=False
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    assert ended.returncode == 0, ended.stdout + ended.stderr
     assert (tmp_path / "visits.journal.raftkv").is_dir()
 
 
