@@ -169,3 +169,14 @@ def leading(*terms: Term, config: Config = TEST_CONFIG, acknowledge: bool = True
     raft = bare(*terms, config=config, **facts)
     wins(raft, acknowledge=acknowledge)
     return raft
+
+
+def leading_four() -> Raft:
+    """Return the leader of term 2 among four voters, which all have its log."""
+    raft = campaigns(bare(1, configuration=formed("n1", "n2", "n3", "n4")))
+    peers = [(peer, INCARNATIONS[peer]) for peer in ("n2", "n3", "n4")]
+    hears(raft, *(PreVoteResponse(peer, "n1", 1, own, 2, True, raft.pre_vote_round) for peer, own in peers))
+    hears(raft, *(VoteResponse(peer, "n1", 2, own, True) for peer, own in peers))
+    hears(raft, *(AppendResponse(peer, "n1", 2, own, raft.last_index) for peer, own in peers))
+    assert (raft.role, raft.committed) == (Role.LEADER, raft.last_index)
+    return raft

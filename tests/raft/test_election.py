@@ -90,6 +90,15 @@ def test_a_leader_that_speaks_again_calls_it_off() -> None:
     assert (raft.role, raft.leader) == (Role.FOLLOWER, "n2")
 
 
+def test_a_candidate_that_cannot_win_does_not_delay_the_early_campaign():
+    raft = bare(1, 1)
+    hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
+    raft.peer_lost("n2")
+    assert hears(raft, Vote("n3", "n1", 2, 103, 1, 1)) == [VoteResponse("n1", "n3", 2, 101, False)]
+    ticks(raft, TEST_CONFIG.lost_leader_ticks)
+    assert raft.role is Role.PRE_CANDIDATE
+
+
 def test_a_lost_leader_binds_nobody() -> None:
     """A follower that has lost the leader's connection grants votes at once."""
     raft = bare(1)
@@ -257,6 +266,23 @@ def test_a_new_group_repeats_a_lost_first_election_before_the_timeout():
 
 
 # -- votes
+
+
+def test_a_follower_hears_its_leader_for_exactly_one_election_timeout():
+    raft = bare(1)
+    hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
+    assert raft.election_timeout_ticks == ELECTION
+    ticks(raft, ELECTION - 1)
+    assert hears(raft, PreVote("n3", "n1", 1, 103, 2, 1, 1)) == []
+    ticks(raft, 1)
+    assert hears(raft, PreVote("n3", "n1", 1, 103, 2, 1, 1)) == [PreVoteResponse("n1", "n3", 1, 101, 2, True)]
+
+
+def test_a_higher_term_is_written_although_no_reply_is_due():
+    raft = bare(1)
+    settle(raft)
+    raft.step(AppendResponse("n2", "n1", 5, 102, 1))
+    assert take(raft).hard_state.term == 5
 
 
 def test_a_refusal_does_not_reset_the_election_timer() -> None:

@@ -198,3 +198,14 @@ def test_a_learner_does_not_campaign_and_grants_votes() -> None:
     assert role_of(raft) is Role.FOLLOWER
     assert hears(raft, Vote("n2", "n1", 2, 102, 9, 9)) == [VoteResponse("n1", "n2", 2, 101, True)]
     assert settle(raft) == []
+
+
+def test_a_name_without_an_incarnation_refers_to_a_node_until_another_is_recorded():
+    def with_n4(incarnation):
+        return replace(THREE, members=(*THREE.members, Member("n4", incarnation, "n4:1")), learners=("n4",))
+
+    raft = bare(1)
+    entries = changes_to(2, 1, with_n4(0)), changes_to(3, 1, with_n4(999)), changes_to(4, 1, THREE)
+    hears(raft, Append("n2", "n1", 1, 102, 1, 1, entries, 1))
+    assert [raft.membership.last_referring_to("n4", 104, last) for last in (1, 2, 3, 4)] == [0, 2, 0, 0]
+    assert [raft.membership.last_referring_to("n4", 999, last) for last in (1, 2, 3, 4)] == [0, 2, 3, 3]

@@ -16,7 +16,8 @@ from raftkv.raft.messages import (
 from raftkv.raft.node import Raft
 from raftkv.raft.read_index import ReadIndexTracker
 from raftkv.raft.ready import ReadIndex, Role
-from tests.raft.bare import ELECTION, HEARTBEAT, bare, batch, hears, leading, role_of, settle, ticks, wins
+from raftkv.raft.types import Member
+from tests.raft.bare import ELECTION, HEARTBEAT, bare, batch, hears, leading, leading_four, role_of, settle, ticks, wins
 from tests.raft.network import TEST_CONFIG, alone, formed
 
 LEASES = formed("n1", "n2", "n3", lease_reads=True)
@@ -319,3 +320,16 @@ def test_a_lease_read_sees_every_commit() -> None:
     raft.read_index(1)
     assert points(raft)[0] == [ReadIndex(1, 3)]
     assert raft.log.entries(3, 3, 100) == (batch(3, 2, b"a"),)
+
+
+def test_a_replaced_voter_stops_counting_at_once_even_for_a_read_that_it_has_answered():
+    raft = leading_four()
+    raft.read_index(1)
+    [number] = {message.round for message in points(raft)[1] if isinstance(message, Heartbeat)}
+    hears(raft, HeartbeatResponse("n3", "n1", 2, 103, number))
+    raft.propose_change(Change(joining=(Member("n3", 999),)))
+    assert not raft.progress()["n3"].counts
+    raft.step(HeartbeatResponse("n2", "n1", 2, 102, number))
+    assert points(raft)[0] == []
+    raft.step(HeartbeatResponse("n4", "n1", 2, 104, number))
+    assert points(raft)[0] == [ReadIndex(1, 2)]

@@ -11,6 +11,7 @@ from raftkv.raft.messages import Message
 from raftkv.raft.node import Raft
 from raftkv.raft.ready import Ready, Role
 from raftkv.raft.types import EntryId, HardState, SnapshotMeta, Stored
+from tests.raft.bare import ELECTION, bare, leading
 from tests.raft.network import formed
 
 CONFIG = Config(min_election_ticks=15)
@@ -127,3 +128,13 @@ def test_a_hung_disk_costs_the_leader_its_place(sync_ticks: int, timeouts: int) 
     cluster.run(timeouts * SECOND + 2)
     assert leader.role is Role.FOLLOWER
     assert cluster.elect(20) is not leader
+
+
+@pytest.mark.parametrize("start", [bare, leading])
+def test_elections_get_more_time_from_the_third_in_a_row(start):
+    raft = start(1)
+    delays = []
+    for _ in range(4):
+        raft.become_follower(raft.term + 1, None)
+        delays.append(raft.election_delay_ticks)
+    assert delays == [0, 0, ELECTION, 2 * ELECTION]

@@ -3,6 +3,7 @@
 import pytest
 
 from raftkv.errors import Busy, InvalidRequest
+from raftkv.raft.changes import Change
 from raftkv.raft.messages import (
     AppendRejected,
     AppendResponse,
@@ -14,7 +15,20 @@ from raftkv.raft.messages import (
 )
 from raftkv.raft.ready import Role
 from raftkv.raft.types import EntryId
-from tests.raft.bare import ELECTION, HEARTBEAT, bare, hears, leading, role_of, settle, ticks, wins
+from tests.raft.bare import (
+    ELECTION,
+    HEARTBEAT,
+    bare,
+    batch,
+    hears,
+    leading,
+    leading_four,
+    role_of,
+    settle,
+    take,
+    ticks,
+    wins,
+)
 from tests.raft.network import Network, formed
 
 
@@ -202,3 +216,25 @@ def test_heartbeats_go_on_during_a_transfer() -> None:
     raft.transfer_leadership("n2")
     settle(raft)
     assert {message.to for message in ticks(raft, HEARTBEAT) if isinstance(message, Heartbeat)} == {"n2", "n3"}
+
+
+def test_a_transfer_does_not_hold_back_an_entry_that_is_ready_to_be_sent():
+    raft = leading(1)
+    raft.propose(b"a")
+    raft.transfer_leadership("n2")
+    assert [sent.entries for sent in take(raft).messages if sent.to == "n2"] == [(batch(3, 2, b"a"),)]
+
+
+def test_a_removed_leader_transfers_only_to_a_voter_that_counts():
+    raft = leading_four()
+    raft.propose_change(Change(removed=("n1",)))
+    sent = settle(raft)
+    for index in (3, 4):  # the joint configuration, and the final one
+        sent += hears(
+            raft,
+            AppendResponse("n2", "n1", 2, 102, index, counts=False),
+            AppendResponse("n3", "n1", 2, 103, index),
+            AppendResponse("n4", "n1", 2, 104, index),
+        )
+    sent += ticks(raft, 1)
+    assert [message.to for message in sent if isinstance(message, TimeoutNow)] == ["n3"]

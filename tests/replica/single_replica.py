@@ -8,6 +8,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from raftkv.codec.peer_messages import Health
 from raftkv.errors import DiskFull
 from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
@@ -58,13 +60,19 @@ class SingleReplica:
         entries: the log, which is durable but not known to be committed.
         config: the core's configuration.
         settings: the replica's settings.
+        facts: other values for fields of `Stored`.
     """
 
     size_bytes = room_bytes = 0
     segments = 1
 
     def __init__(
-        self, entries: Sequence[Entry], *, config: Config | None = None, settings: ReplicaSettings | None = None
+        self,
+        entries: Sequence[Entry],
+        *,
+        config: Config | None = None,
+        settings: ReplicaSettings | None = None,
+        **facts: Any,
     ) -> None:
         self.entries = list(entries)
         self.wakes = 0
@@ -89,7 +97,7 @@ class SingleReplica:
             applied=0,
         )
         self.replica = Replica(
-            raft=Raft(config or Config(), stored, random.Random(1)),
+            raft=Raft(config or Config(), replace(stored, **facts), random.Random(1)),
             log=self,
             state=self.state,
             machine=KvMachine(self.state.store),

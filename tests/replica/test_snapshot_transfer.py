@@ -476,3 +476,15 @@ def test_a_new_connection_ends_what_an_earlier_one_carried() -> None:
     single.replica._sender.start(asked)
     single.run_jobs()
     assert sum(isinstance(value, SnapshotOffer) for _, value in single.sent) == 2
+
+
+def test_a_chunk_that_is_read_after_its_transfer_has_ended_is_not_sent():
+    pair = Pair()
+    pair.start()
+    reads = pair.put_off(pair.sender)
+    pair.deliver()
+    assert reads
+    pair.sender.peer_lost("n2")
+    while reads:
+        reads.popleft()()
+    assert not any(isinstance(frame, SnapshotChunk) for frame in pair.sent)

@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 from msgspec.structs import replace
 
-from raftkv.codec.peer_messages import FileInfo, Health, SnapshotDone, SnapshotOffer
+from raftkv.codec.peer_messages import FileInfo, Health, SnapshotChunkRequest, SnapshotDone, SnapshotOffer
 from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.node.replica.state_drop import DROPPED, StateDrop
@@ -148,20 +148,22 @@ def test_a_crash_while_the_state_is_dropped_or_replaced_is_survived(operation, s
         harness.settle()
 
 
-def drops_after_reports(*reports: Health, freed_bytes=100 * MIB, quarantined=False) -> bool:
+def drops_after_reports(*reports: Health, freed_bytes=100 * MIB, quarantined=False, lost=(), full=True) -> bool:
     """Return whether a full follower at index 10 drops its state after these reports of n2, which leads, and n3."""
     with pytest.MonkeyPatch.context() as patch:
         node = SingleReplica(noops(10), settings=ReplicaSettings(reserve_bytes=MIB, compaction_reserve_bytes=MIB))
-        patch.setattr(node.state, "free_bytes", lambda: 0)
+        patch.setattr(node.state, "free_bytes", lambda: 0 if full else 1_000 * MIB)
         patch.setattr(ModelStore, "size_bytes", lambda store: 100 * MIB)
         node.commit()
         node.persist()
         patch.setattr(node.state, "freed_by_drop", lambda: freed_bytes)
-        node.replica.log_full(True)
+        node.replica.log_full(full)
         if quarantined:
             node.replica.raft.request_snapshot("the state store is lost")
         for peer, report in zip(("n2", "n3"), reports, strict=False):
             node.replica.receive(peer, report)
+        for peer in lost:
+            node.replica.peer_lost(peer)
         for _ in range(2 * STALL_MS // ReplicaSettings().tick_ms):
             node.commit()
             node.tick(1)
@@ -169,13 +171,19 @@ def drops_after_reports(*reports: Health, freed_bytes=100 * MIB, quarantined=Fal
 
 
 def test_a_state_is_dropped_only_if_a_majority_has_a_newer_one():
-    """A peer without a state, or one that has lost its data, does not count."""
+    """A peer that has no state, has lost its data or is disconnected does not count."""
     ahead = Health((), 0, 20, None, "", state_bytes=MIB)
     assert drops_after_reports(ahead, ahead)
     assert not drops_after_reports(ahead)
     assert not drops_after_reports(ahead, replace(ahead, applied=10))
     assert not drops_after_reports(ahead, replace(ahead, quarantined=DROPPED))
     assert not drops_after_reports(ahead, replace(ahead, admitted=False))
+    assert not drops_after_reports(ahead, ahead, lost=["n3"])
+
+
+def test_a_follower_that_lags_although_it_has_space_keeps_its_state():
+    ahead = Health((), 0, 20, None, "", state_bytes=MIB)
+    assert not drops_after_reports(ahead, ahead, full=False)
 
 
 def test_only_entries_that_a_majority_has_applied_are_discarded():
@@ -322,6 +330,16 @@ def test_a_snapshot_from_before_the_log_is_refused_so_that_the_leader_makes_anot
     node.replica.raft.discard_entries(9)
     node.replica.receive("n2", offer_of(8))
     assert [(done.ok, done.differs) for _, done in node.sent if isinstance(done, SnapshotDone)] == [(False, True)]
+
+
+def test_a_snapshot_at_the_start_of_the_log_is_fetched():
+    node = SingleReplica(noops(10))
+    node.replica.raft.request_snapshot(DROPPED)
+    node.commit()
+    node.replica.raft.discard_entries(9)
+    node.replica.receive("n2", offer_of(9))
+    node.run_jobs()
+    assert {type(sent) for _, sent in node.sent} == {SnapshotChunkRequest}
 
 
 def test_a_slow_install_after_a_drop_does_not_measure_the_deleted_state(monkeypatch):

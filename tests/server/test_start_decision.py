@@ -185,3 +185,10 @@ def test_an_empty_node_changes_its_cluster_only_as_an_initial_member_or_for_a_la
     cases = (initial, other), (joiner, later), (joiner, other), (joiner, MEMBER)
     actions = [decide(opened("join", identity=identity, contact=contact)).action for identity, contact in cases]
     assert actions == [JOIN, JOIN, REFUSE, RESUME]
+
+
+def test_an_empty_initial_member_joins_its_own_cluster_only_if_its_settings_expect_one():
+    initial, joiner = new_identity(SETTINGS["new"], None, THREE), new_identity(SETTINGS["join"], MEMBER, None)
+    cases = product((initial, joiner), ("new", "existing"))
+    facts = [opened(name, identity=identity, contact=hello("n2", identity.cluster_id)) for identity, name in cases]
+    assert [decide(one).action for one in facts] == [RESUME, JOIN, RESUME, RESUME]
