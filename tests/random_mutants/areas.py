@@ -1,0 +1,36 @@
+"""The source files that get faults, and the tests that should notice them."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+@dataclass(frozen=True)
+class Area:
+    """Patterns of source files, and the paths of their tests with the nearest first."""
+
+    sources: tuple[str, ...]
+    tests: tuple[str, ...]
+
+    def files(self):
+        """Return the source files, relative to the checkout."""
+        return sorted(path.relative_to(ROOT) for pattern in self.sources for path in ROOT.glob(pattern))
+
+
+AREAS = {
+    "raft": Area(("raftkv/raft/*.py",), ("tests/raft", "tests/replica", "tests/repair", "tests/membership")),
+    "replica": Area(
+        ("raftkv/node/replica/*.py",),
+        ("tests/replica", "tests/repair", "tests/node", "tests/membership", "tests/router"),
+    ),
+    "start": Area(("raftkv/server/startup/decision.py",), ("tests/server/test_start_decision.py",)),
+    "recovery": Area(
+        (
+            "raftkv/admin/recovery/decision.py",
+            "raftkv/server/recovery/lost_voters.py",
+            "raftkv/storage/repair_rules.py",
+        ),
+        ("tests/recovery", "tests/storage/test_recovery_rules.py", "tests/storage/wal", "tests/repair"),
+    ),
+}
