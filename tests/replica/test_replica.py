@@ -5,6 +5,7 @@ from unittest import mock
 from structlog.testing import capture_logs
 
 from raftkv.codec.peer_messages import Health
+from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.node.replica.snapshot_transfer import GIVE_UP_MS
 from raftkv.raft.messages import Append, AppendRejected, Heartbeat, InstallSnapshot
@@ -78,3 +79,11 @@ def test_health_reports_of_a_node_that_is_no_member_are_dropped():
     for _ in range(2):
         replica.receive("n9", Health((), 0, 3, None, ""))
     assert (replica.raft.dropped["health of no member"], replica.space.writable_peers) == (2, set())
+
+
+def test_each_applied_batch_is_timed_once():
+    payload = encode_batch(Batch(FORMAT_VERSION, 1, 1_000, []))
+    node = SingleReplica([Entry(index, 1, EntryKind.BATCH, payload) for index in (1, 2)])
+    node.commit()
+    node.persist()
+    assert (node.replica.applied_index, sum(node.replica.statistics.apply.counts)) == (2, 2)

@@ -152,7 +152,7 @@ def drops_after_reports(*reports: Health, freed_bytes=100 * MIB, quarantined=Fal
     """Return whether a full follower at index 10 drops its state after these reports of n2, which leads, and n3."""
     with pytest.MonkeyPatch.context() as patch:
         node = SingleReplica(noops(10), settings=ReplicaSettings(reserve_bytes=MIB, compaction_reserve_bytes=MIB))
-        patch.setattr(node.state, "free_bytes", lambda: 0 if full else 1_000 * MIB)
+        patch.setattr(node.state, "free_bytes", lambda: 0 if full else 500 * MIB)
         patch.setattr(ModelStore, "size_bytes", lambda store: 100 * MIB)
         node.commit()
         node.persist()
@@ -182,8 +182,10 @@ def test_a_state_is_dropped_only_if_a_majority_has_a_newer_one():
 
 
 def test_a_follower_that_lags_although_it_has_space_keeps_its_state():
-    ahead = Health((), 0, 20, None, "", state_bytes=MIB)
-    assert not drops_after_reports(ahead, ahead, full=False)
+    """Even if the leader's state would fit only in its place."""
+    ahead = Health((), 0, 20, None, "", state_bytes=600 * MIB)
+    assert drops_after_reports(ahead, ahead, freed_bytes=1_000 * MIB)
+    assert not drops_after_reports(ahead, ahead, freed_bytes=1_000 * MIB, full=False)
 
 
 def test_only_entries_that_a_majority_has_applied_are_discarded():
