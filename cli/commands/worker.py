@@ -19,8 +19,28 @@ from raftkv.tasks.worker import MAX_CONCURRENCY, Worker
 from raftkv_cli.config.node_types import AddressType
 from raftkv_cli.config.value_types import Seconds, Size
 
+_DETAILS = """\
+Each task runs in a child process. Each child imports the module, and has one event loop for all its `async def` tasks.
+In a child, an embedded Node is a client of the worker's node. The worker renews its lease, so a task may run for hours,
+even while it holds the GIL. A cancelled attempt is killed within about a second.
 
-@click.command()
+Children never outlive their worker, even if the worker is killed. The programs that a task starts end with the task's
+child. That includes programs in a new session, unless they also drop their environment.
+
+The worker claims only the tasks whose names it knows, in the queues that the application's Tasks, decorators and cron
+calls name. The log, and `raftkv tasks counts`, `list` and `show`, name a queued task that no running worker serves.
+Short tasks are claimed ahead, and given back if they have not started after 0.2 seconds. Giving a task back counts as
+neither a failure nor a crash.
+
+With --health, /livez fails only if the worker is stuck. /readyz also fails while the worker starts, drains, cannot
+start children or cannot reach the cluster.
+
+The worker waits out any outage, and continues after a restore. The worker exits with the reason if the cluster refuses
+it, or if its addresses lead to a cluster that was wiped and created again. Events go to the logger raftkv.worker.
+"""
+
+
+@click.command(epilog=_DETAILS)
 @click.argument("app", metavar="MODULE:NAME")
 @click.option(
     "--concurrency",

@@ -112,6 +112,9 @@ class Views:
         - ``session``: sees this client's own writes, and nothing older than its earlier session reads.
         - ``local``: sees whatever the connected node has applied.
 
+        A ``session`` read sees the writes of all the client's threads and views, on any node and after a failover.
+        Reads in a transaction are always linearizable.
+
         Args:
             level: One of the levels above.
             seconds: The maximum staleness. Required for ``bounded`` and not allowed otherwise.
@@ -147,7 +150,21 @@ class Views:
     def spreading(self, policy: str) -> Self:
         """Return a view that balances reads over all nodes: ``client.spreading("round-robin").get("k")``.
 
-        A node that fails, lags or is slow is skipped for a while.
+        Writes, and pipelines that contain a write, always go to the leader. A node that fails, lags or is many times
+        slower than the fastest node is skipped until a trial read succeeds, and its unanswered reads are retried
+        elsewhere. The wait between trials grows from 1 second to 4.
+
+        The policies choose the node of the next read:
+
+        - ``round-robin`` takes each node in rotation, and ``random`` takes a random node.
+        - ``least-latency`` takes the recently faster of two random nodes.
+        - ``weighted`` takes each node in proportion to its weight. The default weight is 1, and 0 makes a node the last
+          resort.
+        - ``near`` takes the named nodes in rotation, or the other nodes if none of those is available.
+
+        Name nodes by the addresses that they advertise, as ``CLUSTER SLOTS`` shows them, or without discovery by the
+        addresses in the URL. Unknown names are ignored. To spread all the reads of a client, add ``?spread=POLICY`` to
+        its URL.
 
         Args:
             policy: ``round-robin``, ``random``, ``least-latency``, ``weighted:10.0.0.1=3,10.0.0.2=1``,

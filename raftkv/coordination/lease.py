@@ -81,6 +81,10 @@ class Lease(LeaseOperations, Threaded):
     When it is revoked or expires, the cluster deletes the keys that are attached to it. One thread renews all the
     leases of a client, each after a third of its TTL.
 
+    A lease's time passes only while the cluster has a leader, and an election does not reset that time. A leader that
+    is paused and then continues uses up to one second of the TTL, so a TTL below 2 seconds may not survive such a
+    pause. After a restore of the cluster, `lost` is set.
+
     Args:
         source: A client, an embedded node or a URL.
         ttl: The seconds for which the lease outlasts its last renewal, at least 0.1.

@@ -199,6 +199,9 @@ class Registry(RegistryOperations, Threaded):
     It is thread-safe. Reads are linearizable, and writes apply once. Methods raise the errors of
     `raftkv.client.Client`.
 
+    Keys below ``raftkv/`` are reserved. To write the registry under a lock, queue the command in the lock's
+    transaction: ``t.add("RAFTKV.REGISTRY.PUT", key, value)``.
+
     Args:
         source: A client, an embedded node or a URL.
     """
@@ -215,6 +218,14 @@ class Registry(RegistryOperations, Threaded):
         """Return an iterator over the changes of the keys that start with `prefix`: in order, without gap or repeat.
 
         Iterating raises `HistoryCompacted` if the cluster no longer has the next events.
+
+        The same error follows a restore, and a `since` that the cluster has not reached. A cluster that was created
+        again counts revisions from 1, so reset the positions that you have stored elsewhere.
+
+        A node without a leader ends its watches, and the client moves to another node.
+
+        The changes of one transaction share a revision. So if you store a position to resume from, store it only after
+        a revision's last event. Or resume from the revision before, and expect repeated events.
 
         Args:
             prefix: As in `range`.

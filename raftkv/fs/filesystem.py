@@ -112,6 +112,31 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     Raises:
         InvalidSettings: An argument is invalid.
+
+    **Paths.** A name is any Unicode text without a slash, other than ``.`` and ``..``, and is not normalised. A path
+    that exists means itself, even if it looks like a pattern. What follows ``raftfs://`` must be nodes of the cluster,
+    so write a path without nodes as ``raftfs:///path``.
+
+    `rm`, `mv`, `copy`, `put` and `get` refuse to destroy what coreutils would keep. So they refuse two sources with one
+    target, the removal of an empty path, ``.`` or ``..``, and a slash after a file's name. As everywhere in fsspec, a
+    pattern means what ``glob`` lists, including names with a leading dot, and copying ``dir/`` copies the directory's
+    entries.
+
+    `copy`, `put` and `get` are not atomic, and raise if a file vanishes meanwhile. To download a consistent state of a
+    directory that is being written, read a checkpoint.
+
+    **Permissions.** All keys start with ``raftfs:``. So the access rule ``~raftfs:*`` grants the file system, and
+    ``%R~raftfs:* +@read`` grants reading.
+
+    **Leases.** Open readers, uploads and transactions hold a lease on their content, and may raise `OSError` if their
+    process is paused or disconnected for about 20 seconds. They also raise after FLUSHALL or FLUSHDB. A reader without
+    write permission cannot renew leases, and keeps a replaced version for only 30 seconds.
+
+    **Speed and space.** `cat` of a list or pattern, `pipe` of a dictionary, and `copy`, `put` and `get` of a directory
+    share their round trips. But they take one file at a time if you pass a callback or further options, or if a
+    subclass overrides a method for one file, such as `pipe_file`. Other operations may have to wait for a transaction,
+    or for a change to a large tree. Compaction frees the disk space of content that no file or checkpoint uses, even on
+    an idle node.
     """
 
     protocol = PROTOCOL
@@ -347,7 +372,11 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         maxdepth: int | None = None,
         **kwargs: Any,
     ) -> None:
-        """Copy files from the local file system."""
+        """Copy files from the local file system.
+
+        Links are followed, also to directories. Nothing is written if links form a loop, or if a directory is
+        unreadable.
+        """
         self._check_operands(rpath)
         copy = Copy(LocalFileSystem(), self, recursive, maxdepth)
         origins, targets = copy.plan(lpath, rpath)
@@ -394,7 +423,40 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         compression: str | None = None,
         **kwargs: Any,
     ) -> Any:
-        """Open a file in mode r, w, x or a, as text or with b as bytes. Writing creates the parent directories."""
+        """Open a file in mode r, w, x or a, as text or with b as bytes. Writing creates the parent directories.
+
+        A reader can seek, and can be pickled and forked. While reads are in sequence, the reader reads ahead by up to 4
+        MiB, or by a fixed `block_size`. A read is never short: a missing or corrupt chunk raises `OSError` with EIO.
+
+        Of several exclusive creates, one succeeds, and the others raise `FileExistsError`, at the latest when they
+        close. Concurrent appends each add their content whole.
+
+        **Closing.** Write in a ``with`` block. An exception discards the file in a block of this method,
+        ``fsspec.open``, pandas or ``contextlib.closing``. If the exception comes from ``sys.exit()`` or the closing of
+        a generator, there is also a warning.
+
+        Any other ``close()`` commits the file, even in a ``finally`` clause or from a wrapper such as
+        ``io.TextIOWrapper``. To drop a binary file, call its ``discard()``. ``simplecache::`` uploads its local copy
+        even after an exception. To be sure that an exception keeps the old file, whatever a library closes, write in a
+        `transaction`.
+
+        **A file that you never close** is committed when Python collects it, or when the program ends. So
+        ``json.dump(x, fs.open(path, "w"))`` works. If that commit fails, the next operation raises `OSError`. If no
+        variable holds the file, as in that example, even an uncaught exception commits the half-written file. A caught
+        exception never protects an unclosed file.
+
+        An unclosed file does not replace a file that was opened later through the same object and has been committed.
+        An unclosed file is also discarded, with a warning, in these cases:
+
+        - Nothing was written to the file, or the file is still open when the program ends with an uncaught exception.
+        - Since the file was opened, the same object has removed its path, or has put something there with `mv` or
+          `restore`.
+        - The file does not append, and the same object has copied another file to its path.
+        - The file does not append, and another `FileSystem` has placed the file that is now at the path, with `mv`,
+          `copy` or `restore`.
+        - The file does not append, the path has not been written again, and the old file was removed by another
+          `FileSystem` or moved away by another process.
+        """
         if "r" in mode:
             return super().open(path, mode, block_size, cache_options, compression, **kwargs)
         check_target(self, stringify_path(path))
@@ -452,6 +514,17 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         It belongs to the thread or asyncio task that enters it, and its reads see its changes. Another thread joins it
         by using its ``fs``, or by entering the same object. A write of a thread without a transaction waits for the
         commit, or raises `OSError`.
+
+        Everything that goes through the transaction's ``fs`` belongs to the transaction, in any thread. That object
+        cannot be pickled, and can only read after the block or in a forked child. Through this instance itself, the
+        transaction also covers what its owner starts with ``asyncio.to_thread`` or ``create_task``.
+
+        A thread that has entered no transaction reads the committed files. Its writes through this instance raise
+        `OSError` with EBUSY if the transaction fails, or is still open after 5 seconds. To avoid that, give an
+        independent thread its own transaction or its own instance.
+
+        pyarrow and DuckDB write from native threads, which join the open transaction. If other threads use this
+        instance meanwhile, those writes raise `OSError`, so give these libraries the transaction's ``fs``.
         """
         return self._transactions.own() or Transaction(self)
 
@@ -596,6 +669,9 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
 
     def checkpoint(self, path: Any, name: str) -> None:
         """Record the present state of a directory or file under `name`, atomically and without copying content.
+
+        The checkpoint cannot be changed. It belongs to `path`, and stays there when the file or directory is renamed or
+        removed.
 
         Raises:
             FileExistsError: The path has a checkpoint with this name.

@@ -323,6 +323,19 @@ class Index(IndexOperations[Value], BlockingOperations):
 
     Threads or tasks can share an index. Queries that run at once then share the request for the dict's recent changes.
     On an embedded node, a query without ``consistent=True`` needs no majority, like the dict's other local reads.
+
+    An index has no thread, and keeps each item's key and labels in your process's memory. Its user needs the
+    permissions for RAFTKV.HTRACK, RAFTKV.HWATCH, HSCAN and HMGET. Through a client, a query sees every acknowledged
+    write.
+
+    - The returned items always match the query. But an item that changes or expires during the query may be missing, so
+      you may get fewer than ``limit``. `counts` includes an expired item until the cluster has removed that item.
+    - If the function raises for an item, or an item is undecodable, every query raises until you repair the item.
+    - The next query reads the whole dict again after missed changes, an hour without a query, a restore, or a split of
+      the cluster.
+    - A transaction's view has no index. Find the keys outside the transaction, and check them inside with ``get_many``.
+    - An index does not enforce unique labels. To keep a value unique, store that value as the key of a second dict, in
+      the same transaction.
     """
 
 

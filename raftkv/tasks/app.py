@@ -141,6 +141,8 @@ class TasksOperations(Coordinated):
 
         A function that returns a context manager works too. The first hook is the outermost. An exception of a hook
         fails the attempt, and a hook cannot suppress the task's.
+
+        The hooks end before the commit, so the attempt may still fail afterwards.
         """
         if not callable(hook) or inspect.iscoroutinefunction(hook) or inspect.isasyncgenfunction(hook):
             raise InvalidSettings(f"a hook around attempts must be a function without `async`, not {hook!r}")
@@ -159,6 +161,24 @@ class TasksOperations(Coordinated):
         """Have the workers enqueue `task` at the times of a cron expression, once each however many workers run.
 
         If no worker ran at some of the times, the last of those is fired when one starts.
+
+        Expressions follow Debian's ``crontab(5)``, as in ``*/15 9-17 * * MON-FRI``. Names such as ``@daily`` work too,
+        except ``@reboot``. If neither day field starts with ``*``, a day needs to match only one of the two. raftkv
+        adds these forms:
+
+        - ``*/10 * * * * *``, with six fields, fires every 10 seconds.
+        - ``0 0 L * *`` fires on the last day of the month, and ``LW`` is the month's last weekday.
+        - ``0 0 * * 1#2`` fires on the second Monday of the month, and ``5L`` is the last Friday.
+
+        A time that daylight saving skips fires right after the change, and a time that is repeated fires once. But if
+        the hour or the minute starts with ``*``, the schedule fires whenever the clock shows a match, and so keeps its
+        interval. Give all workers the same release of tzdata. Otherwise, a time whose offset differs between their
+        releases fires at both instants.
+
+        The runs of a schedule may overlap. A new or changed schedule starts with its next time, even if you change the
+        schedule back. So the workers that know a task should agree on its schedules, or have none. The cluster forgets
+        a schedule once no worker has had the schedule for an hour and a running worker knows its task, or otherwise
+        after 30 days. The schedule then counts as new.
 
         Args:
             expression: Minute, hour, day of the month, month and day of the week. A sixth field, in front, is seconds.
@@ -194,6 +214,11 @@ class TasksOperations(Coordinated):
         It replaces another schedule with that name; repeating a call changes nothing. If the task, its queue, its
         arguments and the times are the same, a time that is due still fires, with the new options. It takes effect at
         once, also inside a task. The other arguments and the errors are those of `cron`.
+
+        The schedule is stored as a delayed task called ``raftkv.schedule``, in the queue of its call. Its id is
+        ``raftkv.schedule:QUEUE:NAME``, with the default queue of this `Tasks`. Any worker of the call's queue fires the
+        schedule within a second, even if that worker is busy, and outside the hooks. Retrying that task fires the next
+        time early, and cancelling that task ends the schedule.
         """
         call = Schedule(expression, zone, self._own(task), args, kwargs or {})
         await stored_schedules.put(
@@ -202,7 +227,10 @@ class TasksOperations(Coordinated):
 
     @operation
     async def unschedule(self, name: str) -> bool:
-        """Remove a schedule that `schedule` has made, and return whether it existed. Calls that are enqueued stay."""
+        """Remove a schedule that `schedule` has made, and return whether it existed. Calls that are enqueued stay.
+
+        It takes effect at once, also inside a task.
+        """
         return await stored_schedules.remove(self._backend, stored_schedules.schedule_id(self.queue, name))
 
     @operation
@@ -307,6 +335,18 @@ class Tasks(TasksOperations, Threaded):
 
         resize.enqueue("a.jpg").result(timeout=30)
 
+    Producers and workers must use the same database. With an embedded node, the node runs in ``raftkv worker``, which
+    starts the node if your module does not. Other programs then connect to the node's ``url`` or client port, or embed
+    another member.
+
+    If a task's process dies, the task is queued again at once. If its worker dies or is cut off, the task is queued
+    again when the worker's lease ends. Both count as a *crash*, which uses no retry, and the task then runs before
+    others of its priority. A task survives four crashes, or as many as its ``retries`` if that is more, and fails at
+    the next crash. A worker never runs two tasks at once that have each crashed three times, so a task that kills whole
+    workers does not make its neighbours fail too.
+
+    An outage of the cluster ends no lease. A running task continues, and commits when the cluster is back.
+
     Args:
         source: A client, an embedded node or a URL.
         queue: The queue of the tasks that name no other. Applications that share a cluster use different queues.
@@ -322,20 +362,29 @@ class Tasks(TasksOperations, Threaded):
     def task(self, function: object = None, /, *, name: str | None = None, **options: Unpack[DefinitionOptions]) -> Any:
         """Decorate a function, or an ``async def``, as a `Task`. Its first parameter may be a `Job`.
 
+        Times are seconds or a `timedelta`. See `Task` for the types of arguments, and for the exact rules of limits.
+
         Args:
             name: The name by which workers know it. The default is the function's name.
             queue: Its queue.
-            priority: From -100 to 100; higher runs first. The default is 0.
-            retries: How often it runs again after it raised or timed out. The default is 0.
-            backoff: Seconds before the first retry, 0.5 by default. They double each time, up to 10 minutes.
-            timeout: Seconds after which an attempt is killed and fails. The default is no limit.
+            priority: From -100 to 100; higher runs first, and equal priorities run in order of arrival. The default is
+                0.
+            retries: How often it runs again after it raised, timed out, or had an invalid result or write. The default
+                is 0.
+            backoff: Seconds before the first retry, 0.5 by default. They double each time, up to 10 minutes. Jitter
+                lengthens each wait by up to a quarter.
+            timeout: Seconds after which an attempt is killed, with the programs that it started, and fails. The default
+                is no limit.
             keep: Seconds for which its result and id are kept once it has finished. The default is a day.
             limit: How many of its calls may run at a time, in all queues and workers. The default is no limit.
                 The `limit` and `per` in the workers' code replace those with which a waiting call was enqueued.
             limit_key: Count the tasks that have this key towards `limit`, instead of those with this name.
             per: Seconds in which at most `limit` attempts start. `limit` then no longer bounds how many run at a time.
-            retry_on: The exceptions after which it is retried; any other fails it at once. The default is all.
-            soft_timeout: Seconds after which `SoftTimeout` is raised in it, or an ``async def`` is cancelled.
+            retry_on: The exceptions after which it is retried; any other fails it at once. The default is all. These
+                types, `Retry` and `Fail` also match inside an exception group, where `Fail` comes first.
+            soft_timeout: Seconds after which `SoftTimeout` is raised in it, or an ``async def`` is cancelled. The
+                worker uses SIGUSR1 for this, so unlike `timeout`, a soft timeout cannot interrupt native code that does
+                not return.
 
         Raises:
             InvalidSettings: An option is invalid, or the name is in use.

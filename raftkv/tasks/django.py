@@ -4,6 +4,24 @@
 
 Each Django task is a raftkv task whose name is its module path. ``raftkv worker raftkv.tasks.django:tasks`` runs them.
 The backport is used if it is in ``INSTALLED_APPS``, or if Django has no tasks of its own.
+
+With Django 5.2, install the backport with ``pip install django-tasks``. A task's queue and priority come from Django's
+``@task``. ``raftkv_task(export).options(id=…)`` gives a call the options that Django lacks. With
+``takes_context=True``, ``context.job`` is the attempt's `raftkv.Job`.
+
+A worker serves all ``QUEUES``, or every queue if that list is empty. The worker imports the ``tasks`` module of each
+installed app. If a queued task is defined in another module, the worker imports that module within seconds. Before and
+after each attempt, the worker closes database connections that are broken or older than ``CONN_MAX_AGE``.
+
+These things differ from other backends:
+
+- Database writes are not part of a task's commit, so they may happen more than once. Key them by ``context.job.id``.
+- ``enqueue`` does not wait for a database transaction. Inside a task, the call waits for that task's commit, and its
+  result cannot be refreshed before then.
+- A result has only its last error, and is ``READY`` while it waits for a retry. A cancelled task is ``FAILED``.
+- ``worker_ids`` has an empty string for each attempt. ``started_at`` and ``last_attempted_at`` are known only while the
+  task runs.
+- The worker sends ``task_started`` and ``task_finished`` for each attempt, before the attempt's commit.
 """
 
 import asyncio

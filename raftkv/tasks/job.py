@@ -78,15 +78,37 @@ class JobWrites(DeferredWrites):
 class Job:
     """One attempt of a task. A task receives it if its first parameter has this type.
 
-    To test a task without a worker, call it with ``raftkv.Job()``.
+    To test a task without a worker, call it with ``raftkv.Job()``. Its `writes` are then dropped.
 
     Attributes:
         id: The task's id, which is the same in every attempt.
         attempt: The number of this attempt, from 1, plus its reruns after conflicts at this worker.
         fence: A number that grows with every attempt. Another system can use it to refuse a stale attempt.
         writes: Takes the client's commands, such as ``job.writes.incr("n")``. They are applied together with the
-            result, or not at all, so they return nothing. Objects join them with ``using(job.writes)``.
+            result, or not at all, so they return nothing. If one command fails, none is applied, and the attempt fails.
+            Objects join them with ``using(job.writes)``. Using `writes` raises in a forked process, and after the task
+            has ended.
         name: The task's name.
+
+    **Conflicts.** If something that the task has read through ``using(job.writes)`` changes before the commit, the
+    whole task is queued again at once, without using a retry. A worker does that up to 100 times for one attempt, and
+    the next conflict fails the attempt.
+
+    **Locks.** If a task adds to `writes` or enqueues a task while it holds a lock, the lock stays held after its
+    ``with`` block, until the task has committed. So return soon after the block. If the lock is lost before the commit,
+    the attempt fails and commits nothing. The same holds for semaphores and elections, in any of the task's threads.
+
+    - The task can take the lock again, but its reads do not see its own `writes`, except through ``using``. So the
+      attempt fails if it then replaces such a write with SET, HSET or the like. A lock's own transaction writes at
+      once.
+    - A task that keeps a lock and waits for another task's result could block that other task. So after 30 seconds,
+      ``result()`` without a timeout raises `InvalidRequest` if anyone is waiting for the lock.
+    - Two tasks that keep locks could deadlock, so take several locks in the order of their names. Suppose that a task
+      keeps lock A and wants lock B, while others wait for A. The task waits 30 to 60 seconds for B, or 1 to 2 seconds
+      if B's name sorts before A's, and then starts over without using a retry. A task with ``retries=0`` fails instead
+      of starting over, and gives up after the short wait only if it really is in a deadlock. A ``timeout`` of your own
+      replaces these waits.
+    - A lock in another cluster is kept too, but can only be checked just before the commit.
     """
 
     id: str = ""

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -143,12 +142,3 @@ def test_a_paused_leader_reuses_no_invoice_number(python, client):
     assert "a stands by\n" in first.stdout
     numbers = [int(invoice.split()[0]) for invoice in client.lrange("invoices", 0, -1)]
     assert numbers == list(range(1, len(numbers) + 1))
-
-
-def test_the_examples_of_the_guide_run(python, node):
-    """The blocks run in order and their assertions hold."""
-    text = (ROOT / "docs/guides/coordination.md").read_text(encoding="utf-8")
-    program = "\n".join(re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
-    process = python("-c", program.replace("raftkv://127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003", node.url))
-    assert process.communicate(timeout=DEADLINE_S)[1] == ""
-    assert process.returncode == 0

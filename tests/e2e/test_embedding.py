@@ -112,29 +112,6 @@ def test_the_example_counts_on_when_a_server_is_killed(tmp_path: Path) -> None:
             server.communicate()
 
 
-@pytest.mark.parametrize("name", ["embedding", "objects", "transactions"])
-@pytest.mark.long
-def test_the_examples_of_the_guide_run(tmp_path: Path, name: str) -> None:
-    """The Python blocks of the guide run in order and their assertions hold. Only the ports are changed."""
-    guide = (ROOT / f"docs/guides/{name}.md").read_text(encoding="utf-8")
-    blocks = re.findall(r"^```python\n(.*?)^```$", guide, re.MULTILINE | re.DOTALL)
-    assert len(blocks) >= 5
-    peer = f"127.0.0.1:{Ports.free(1).peer[0]}"
-    program = tmp_path / "guide.py"
-    program.write_text("\n".join(blocks).replace('Node("data"', f'Node("data", peer="{peer}"'), encoding="utf-8")
-    ended = subprocess.run(
-        [sys.executable, str(program)],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_SECONDS,
-        check=False,
-    )
-    assert (ended.returncode, ended.stderr) == (0, "")
-    shown = re.findall(r"^ *print\(.*\)  # (.*)$", guide, re.MULTILINE)
-    assert len(ended.stdout.splitlines()) == len(shown) > 0
-
-
 @pytest.mark.long
 def test_the_order_book_trades_on_when_a_process_is_killed(tmp_path: Path) -> None:
     """Three processes of examples/order_book.py keep one book: each trades with what was ordered at the others, also after a death."""

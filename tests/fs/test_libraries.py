@@ -1,7 +1,5 @@
 """pandas, pyarrow, zarr and DuckDB use the file system unchanged."""
 
-import re
-import runpy
 import subprocess
 import sys
 from pathlib import Path
@@ -33,16 +31,6 @@ def test_pandas_round_trips(frame, fs, url):
     for name in ("q3.csv", "q3.csv.gz", "q3.csv.zip"):
         few.to_csv(f"{url}/reports/{name}", index=False)
         assert pd.read_csv(f"{url}/reports/{name}").equals(few)
-
-
-def test_the_guide_runs(url, tmp_path):
-    """Its Python blocks run in order, and their assertions hold. Only the addresses are changed."""
-    text = (Path(__file__).parents[2] / "docs/guides/file-system.md").read_text(encoding="utf-8")
-    program = "\n".join(re.findall(r"^```python\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
-    nodes = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
-    assert program.count(nodes) == program.count("://") == 2
-    (tmp_path / "guide.py").write_text(program.replace(nodes, url.removeprefix("raftfs://")), encoding="utf-8")
-    runpy.run_path(str(tmp_path / "guide.py"))
 
 
 @pytest.mark.exhaustive

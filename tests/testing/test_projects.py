@@ -79,7 +79,8 @@ def test_the_guide_keeps_an_import_off_its_directory_wherever_pytest_runs(tmp_pa
 
 def test_the_guide_on_tasks_and_the_word_count(tmp_path):
     shutil.copy(ROOT / "examples/word_count.py", tmp_path)
-    run_project(tmp_path, {"app.py": block("tasks", "def resize_album"), "test_it.py": project_file("tasks_guide")})
+    app = block("tasks", "def resize_album") + block("tasks", "def cleanup")
+    run_project(tmp_path, {"app.py": app, "test_it.py": project_file("tasks_guide")})
 
 
 def test_the_guide_on_web_servers(tmp_path):
