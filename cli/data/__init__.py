@@ -3,6 +3,7 @@
 ::
 
     commands      `raftkv export` and `raftkv import FILE`
+    details       the exact rules that `raftkv help` prints for them
     export_steps  what `export` shares with `backup export`
     input_file    opens and decompresses the input of an import
     output_file   checks and opens the destination of an export

@@ -3,6 +3,7 @@
 ::
 
     command     the command, with its interactive and script modes
+    details     the exact rules that `raftkv help` prints for it
     arguments   refuses options that follow COMMAND
     prompt      line editing and completion
     help        the shell's `help`
