@@ -295,6 +295,28 @@ def test_an_unreachable_node_is_logged_once(run: Run, monkeypatch: pytest.Monkey
     run(main())
 
 
+def test_alternating_reasons_for_an_unreachable_peer_are_each_logged_once(run, monkeypatch):
+    monkeypatch.setattr(peer_link, "LAST_RETRY_SECONDS", 0.001)
+    reasons = ["no route to host", "no answer"]
+    coming, many = reasons * 10, asyncio.Event()
+
+    async def fail(*_):
+        if not coming:
+            many.set()
+        raise OSError(coming.pop(0) if coming else reasons[0])
+
+    monkeypatch.setattr(peer_connection, "reach", fail)
+
+    async def main():
+        one = Node(facts("n1"))
+        one.network.set_peers({"n2": NOWHERE})
+        await many.wait()
+        assert [event["reason"] for event in one.logged] == reasons
+        await close(one)
+
+    run(main())
+
+
 def test_a_node_that_stops_is_noticed_by_the_others(run: Run) -> None:
 
     async def main() -> None:
