@@ -65,6 +65,7 @@ programs() {
     need strace strace               # chaos uses it to inject fsync errors
     need npm npm                     # installs the JavaScript clients
     need rsync rsync                 # a test puts a data directory back with it
+    need curl curl                   # the guide on web services calls its example with it
     need_from_conda helm 'kubernetes-helm=4'
     need_from_conda actionlint 'actionlint=1.7'
 }

@@ -12,7 +12,8 @@ with only data rights.
     test_memory.py   bursts of requests with long replies, on nodes whose memory is capped
     test_patroni.py  Patroni behind a firewall: patroni_procedures.py on a patroni_cluster.py
     test_web_program.py  a PySyncObj web program on three machines: web_procedures.py
-    namespaces.py    isolates those two
+    test_flag_service.py  three deployments of the FastAPI example: service_procedures.py on a container_platform.py
+    namespaces.py    isolates those three
     deployment.py    a cluster from `raftkv init`, and HAProxy in front of it
     process.py       a child process and its log
     program.py       what the programs share, and the verdict

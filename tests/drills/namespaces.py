@@ -11,6 +11,16 @@ from tests.drills.process import Process
 ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 """The end of the PID namespace also ends every process that the drill has left, such as PostgreSQL."""
 
+LAN = """
+ip link set lo up
+ip link add lan type bridge
+ip address add 10.0.0.254/24 dev lan
+ip link set lan up
+"$@"
+exit  # until then, this shell reaps the orphans
+"""
+"""A setup with a bridge, to which a drill connects further network namespaces."""
+
 
 def run_isolated(setup, module, directory, environment):
     """Run `module` as the arguments of the shell script `setup`, and fail with its output unless it succeeds."""

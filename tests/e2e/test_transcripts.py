@@ -4,11 +4,13 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.documents import transcript
+from tests.e2e import flag_service
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [
@@ -43,7 +45,11 @@ def test_a_page_shows_the_real_output(page, tmp_path, make_cluster):
         addresses = [cluster.address(name) for name in cluster.names]
         text = ADDRESS.sub(lambda port: addresses[int(port[1]) - 1].rpartition(":")[2], text)
         variables["RAFTKV_SERVER"] = ",".join(addresses)
-    done = follow(text, tmp_path, **variables)
+    with ExitStack() as stack:
+        if "uvicorn flag_service:app" in text:
+            _, address = stack.enter_context(flag_service.serving(tmp_path / "service"))
+            text, variables["no_proxy"] = text.replace("localhost:8000", address), "*"
+        done = follow(text, tmp_path, **variables)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

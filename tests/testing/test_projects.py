@@ -83,10 +83,10 @@ def test_the_guide_on_tasks_and_the_word_count(tmp_path):
     run_project(tmp_path, {"app.py": app, "test_it.py": project_file("tasks_guide")})
 
 
-def test_the_guide_on_web_servers(tmp_path):
-    marks = {"two_nodes.py": "second =", "at_import.py": "flask.Flask", "lifespan.py": "def lifespan"}
-    files = {name: block("web-servers", mark) for name, mark in marks.items()}
-    run_project(tmp_path, {**files, "test_it.py": project_file("web_guide")})
+def test_the_guide_on_web_services(tmp_path):
+    shutil.copy(ROOT / "examples/flag_service.py", tmp_path)
+    files = {"at_import.py": block("web-service", "flask.Flask"), "test_it.py": project_file("web_guide")}
+    run_project(tmp_path, files)
 
 
 def test_the_guide_on_django(tmp_path):
