@@ -184,6 +184,14 @@ class RegistryOperations(Coordinated):
 
         The steps make one revision. If one fails, none takes effect. A transaction has at most 128 conditions and
         steps, and may change each key only once.
+
+        For example, this writes two keys only if the first does not exist::
+
+            registry.transaction(
+                when=[If("config/owner", "version", "==", 0)],
+                then=[Put("config/owner", "me"), Put("config/since", "today")],
+                otherwise=[Range("config/")],
+            )
         """
         return await run_transaction(self._backend, when, then, otherwise)
 

@@ -73,7 +73,10 @@ class Machine(MachineBase):
         which state is right, even if another release made some of the calls.
 
         Args:
-            where: An embedded node or a blocking client.
+            where: An embedded node or a blocking client. On a client, the machine compares its state with the cluster's
+                every second. After about 5 seconds without success, its queries raise `Unavailable`, unless the
+                connected node merely has no leader and is not cut off. To allow any delay, pass
+                ``client.reading("local")``.
             name: The key under which the machine is stored. The machine also uses keys that begin with ``NAME:``. If
                 you delete these keys, for example with ``FLUSHALL``, every process raises `Unavailable` from the next
                 command on, until you restart the process.
