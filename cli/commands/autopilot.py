@@ -11,6 +11,7 @@ from raftkv.admin.shards.choice import group_leader_status
 from raftkv.client.direct import Unreachable
 from raftkv.codec.status import ClusterStatus, Done, Step
 from raftkv.errors import ReplyError, Unavailable
+from raftkv_cli.commands import details
 from raftkv_cli.commands.member import run_change
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.output import json_option, print_json, print_table
@@ -30,7 +31,7 @@ class Report(Struct, frozen=True):
     last_by: str | None
 
 
-@click.group()
+@click.group(epilog=details.AUTOPILOT)
 def autopilot() -> None:
     """Show, pause or resume the autopilot.
 

@@ -14,6 +14,7 @@ from raftkv.admin.effects import changing
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.server.settings import Address, Contacts
 from raftkv_cli.backup.options import confirm as ask
+from raftkv_cli.commands import details
 from raftkv_cli.commands.init_files import UNFOUNDED_FILE
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_options import node_options
@@ -26,7 +27,7 @@ from raftkv_cli.reporter import TerminalReporter
 _ADVICE = "If the nodes should have data, mount their volumes or restore a backup. To create a new, empty cluster, give --again"
 
 
-@click.command()
+@click.command(epilog=details.BOOTSTRAP)
 @config_option
 @node_options(per_node=True, only=(*PEER_SETTINGS, "join", "backup_to"))
 @click.option("--again", is_flag=True, help="Create a new, empty cluster, although these nodes may have had one.")

@@ -15,6 +15,7 @@ from raftkv.admin.diagnosis.health import health_of
 from raftkv.admin.shards.groups import find_groups
 from raftkv.errors import RaftkvError
 from raftkv.support.text.terminal import printable
+from raftkv_cli.commands import details
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_line, print_paragraph
@@ -54,7 +55,7 @@ def health(admin: Admin, timeout: float, as_json: bool) -> None:
     sys.exit(0 if result.healthy else 1)
 
 
-@click.command()
+@click.command(epilog=details.DOCTOR)
 @server_option
 @_timeout_option
 @click.option("--strict", is_flag=True, help="Exit with 1 for warnings too.")

@@ -271,7 +271,7 @@ def _print_next_steps(directory: Path, nodes: Sequence[PlannedNode], *, joins: b
         else:
             click.echo(f"  raftkv node --config raftkv.toml   # in {node.name} on {node.client.host}")
     if not joins and len(nodes) > 1:
-        click.echo(f"Found the cluster, once:\n  raftkv bootstrap --config {shell_word(directory / 'operator.toml')}")
+        click.echo(f"Create the cluster, once:\n  raftkv bootstrap --config {shell_word(directory / 'operator.toml')}")
     click.echo(f"Then check the cluster:\n  raftkv status {client}")
     if not joins:
         click.echo(f"Clients need {quoted(directory / 'ca.crt')} and the password in {quoted(directory / 'password')}.")

@@ -15,6 +15,7 @@ from raftkv.admin.servers import is_client_port
 from raftkv.admin.shards.choice import group_leader_status, group_status
 from raftkv.codec.status import ClusterStatus, NodeStatus
 from raftkv.errors import InvalidSettings, Uncertain
+from raftkv_cli.commands import details
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_table
@@ -47,7 +48,7 @@ def list_members(admin: Admin, group: str | None, as_json: bool) -> None:
 
     ROLE is voter, learner (becomes a voter once it has caught up), standby (never promoted automatically) or leaving.
     LAG is the number of committed entries that the node has not applied; it is unknown for an unreachable node, and for
-    a member whose data is lost. STATE is the role that `raftkv status` shows. COUNTS says whether the node counts
+    a member whose data is lost. STATE is the role that `raftkv status` shows. COUNTS says whether its vote counts
     towards a quorum at present.
     """
     status, _ = group_status(admin, group)
@@ -83,7 +84,7 @@ def add(nodes: tuple[str, ...], admin: Admin, group: str | None, yes: bool) -> N
     _change(admin, group, [("add", _new_member(node)) for node in nodes], yes)
 
 
-@member.command()
+@member.command(epilog=details.MEMBER_REMOVE)
 @click.argument("names", metavar="NAME…", nargs=-1, required=True)
 @changes
 def remove(names: tuple[str, ...], admin: Admin, group: str | None, yes: bool) -> None:

@@ -16,6 +16,7 @@ from raftkv.admin.servers import is_client_port
 from raftkv.admin.shards.groups import FoundGroup, find_groups
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import RaftkvError
+from raftkv_cli.commands import details
 from raftkv_cli.config.server_option import server_option, with_failover
 from raftkv_cli.config.value_types import Seconds
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
@@ -30,7 +31,7 @@ _COLUMNS: Final = (
 _OPTIONAL: Final = ("digest", "last", "committed", "peer", "max_version", "version", "release")
 
 
-@click.command()
+@click.command(epilog=details.STATUS)
 @server_option
 @click.option("--watch", is_flag=True, help="Repeat until Ctrl-C, also while no node answers.")
 @click.option("--interval", type=Seconds(0.05, 86_400), metavar="SECONDS", help="The pause of --watch.  [default: 1]")

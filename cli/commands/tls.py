@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from raftkv.errors import InvalidSettings
+from raftkv_cli.commands import details
 from raftkv_cli.config.node_types import NameType
 from raftkv_cli.config.value_types import UserPath
 from raftkv_cli.output import print_line
@@ -45,7 +46,7 @@ def _report(directory: Path, names: Iterable[str]) -> None:
     click.echo(f"wrote {', '.join(names)} in {quoted(directory)}")
 
 
-@click.group()
+@click.group(epilog=details.TLS)
 def tls() -> None:
     """Create certificates for nodes and clients.
 

@@ -10,11 +10,12 @@ from raftkv.storage import users_file
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity
 from raftkv.storage.wal.wal import LOCK_PATH
+from raftkv_cli.commands import details
 from raftkv_cli.config.data_owner import check_user
 from raftkv_cli.config.value_types import UserPath
 
 
-@click.group()
+@click.group(epilog=details.USERS)
 def users() -> None:
     """Regain access after losing a password.
 

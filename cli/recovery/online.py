@@ -133,7 +133,7 @@ def _print_findings(findings: Findings, *, err: bool) -> None:
 def _ask(findings: Findings) -> None:
     if not sys.stdin.isatty():
         raise InvalidRequest("nothing was changed; without a terminal, confirm with --yes")
-    typed = click.prompt(f"The cluster's founding id begins with {findings.code}. Type that to continue", err=True)
+    typed = click.prompt(f"The cluster's unique id begins with {findings.code}. Type that to continue", err=True)
     if typed.strip().lower() != findings.code:
         raise InvalidRequest("nothing was changed")
 

@@ -28,6 +28,7 @@ from raftkv_cli.config.node_types import AddressType, NameType
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.config.value_types import Seconds, UserPath
 from raftkv_cli.output import json_option, print_json, print_paragraph, print_table
+from raftkv_cli.shards import details
 from raftkv_cli.shards.display import print_groups
 from raftkv_cli.shards.option import group_option
 from raftkv_cli.shards.previews import print_impact, print_plan
@@ -126,7 +127,7 @@ def _ignore_options[Function: Callable[..., Any]](function: Function) -> Functio
     return function
 
 
-@shard.command()
+@shard.command(epilog=details.ADD)
 @_split_options("those with half of the data")
 @_ignore_options
 @group_option("the one with the most data")
@@ -216,7 +217,7 @@ def list_groups(admin: Admin, as_json: bool) -> None:
         print_groups(groups)
 
 
-@shard.command()
+@shard.command(epilog=details.RESUME)
 @click.option(
     "--without",
     multiple=True,

@@ -55,6 +55,6 @@ class KnownFounding:
         if not founding:
             return NO_DATA_YET
         return (
-            "it is a node of a cluster that was founded again with the same settings, and has other data: check that "
+            "it is a node of a cluster that was created again with the same settings, and has other data: check that "
             "the nodes run on their volumes, or create a new client"
         )

@@ -93,9 +93,9 @@ def outage_of(
 
 def _remedy_for(holders: Collection[Holder]) -> str:
     if all(holder.reader for holder in holders):
-        return f"{_SAVE}. Empty initial members then found a new cluster"
+        return f"{_SAVE}. Empty initial members then create a new cluster"
     if all(holder.ephemeral for holder in holders):
-        return f"{_SAVE}. Then restart the empty initial members, so that they found a new cluster"
+        return f"{_SAVE}. Then restart the empty initial members, so that they create a new cluster"
     return _RECOVER
 
 

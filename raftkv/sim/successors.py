@@ -68,7 +68,7 @@ def refound(first: SimulatedCluster, second: SimulatedCluster, rng: random.Rando
     end_us = schedule.now_us + RECOVERY_TIMEOUT_MS * 1_000
     while not all(node.wal.last_index for node in second.faults.nodes):  # an empty node may join either cluster
         if schedule.now_us > end_us:
-            raise Violation("liveness", "the nodes found no second cluster on their empty directories")
+            raise Violation("liveness", "the nodes create no second cluster on their empty directories")
         schedule.run_until(schedule.now_us + 50_000)
     _mix(first, second, rng)
     for cluster, other in ((second, first), (first, second)):

@@ -108,7 +108,7 @@ def test_waiters_fail_when_a_durable_cluster_is_wiped(tmp_path, threads, found):
             waiters = Waiters(stack.enter_context(raftkv.connect(old.url, timeout=2)), threads)
         with found(tmp_path / "new"):
             assert set(waiters.outcomes().values()) <= {raftkv.Unavailable, raftkv.Uncertain}
-    assert [one.exception() for one in waiters.futures.values() if "founded again" not in str(one.exception())] == []
+    assert [one.exception() for one in waiters.futures.values() if "created again" not in str(one.exception())] == []
 
 
 @pytest.mark.long

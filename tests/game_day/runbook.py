@@ -117,9 +117,6 @@ class OpenStep:
         for machine in machines:
             self.run(machine, **options)
 
-    def run_if(self, applies):
-        self.run_on([None] if applies else [])
-
     def run_for(self, machines):
         """Repeat the operator's commands, which show n1, for each of these machines."""
         self.run_with(examples(n1=machine) for machine in machines)

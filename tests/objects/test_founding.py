@@ -108,7 +108,7 @@ def test_a_stopped_founder_serves_again_only_when_the_operator_says_so(site):
     site.dial()
     eventually(lambda: founder._run._stopped)
     founder.close()
-    with pytest.raises(InvalidSettings, match="founded a cluster alone"):
+    with pytest.raises(InvalidSettings, match="created a cluster alone"):
         founder.start(serving=False)
     (site.root / "n1" / REFUSED_PATH).unlink()
     assert founder.start().client.get("key") == b"value"

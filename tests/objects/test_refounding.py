@@ -217,5 +217,5 @@ def test_a_client_follows_only_ephemeral_nodes_into_a_new_cluster(site, ephemera
         if ephemeral:
             assert client.get("key") is None
         else:
-            with pytest.raises(Unavailable, match="founded again"):
+            with pytest.raises(Unavailable, match="created again"):
                 client.within(1).get("key")

@@ -23,7 +23,7 @@ from tests.ports import free_base
 from tests.shards.commands import run
 
 INIT, ADD, HEALTH = (step("sharding", "Add a group", words) for words in ("init", "shard add", "health"))
-RESTORE, RESUME = (step("sharding", "Operating groups", words) for words in ("backup restore", "shard resume"))
+RESTORE, RESUME = (step("sharding", "Restore all groups", words) for words in ("backup restore", "shard resume"))
 NODE = "raftkv node --config prod/n4/raftkv.toml"
 CLIENT = "--config", "prod/client.toml"
 CONFIG = " ".join(CLIENT)
@@ -39,6 +39,7 @@ class Site:
 
     def words(self, line, shift=0):
         """Return the arguments of a command. `shift` takes it from the page's n4, n5 and n6 to other nodes."""
+        line = line.replace("\\\n", "")
         line = re.sub(r"(\bn|10\.0\.0\.)([456])\b", lambda found: f"{found[1]}{int(found[2]) + shift}", line)
 
         def address(found):

@@ -11,7 +11,7 @@ imagePullSecrets: []
 
 # 1, or 3 to 7. Demote the members that you drop before you lower it.
 replicas: 3
-# Set this to "existing" once the cluster has formed. A pod without data then joins the others, and never founds a cluster.
+# Set this to "existing" once the cluster has formed. A pod without data then joins the others, and never creates a cluster.
 # Only then can the cluster grow.
 initialClusterState: new
 # For a further Raft group: the StatefulSet, in this namespace, whose cluster the pods join as standbys.

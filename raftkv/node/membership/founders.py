@@ -32,7 +32,7 @@ def objection(node: NodeId, members: Collection[str]) -> str:
     if not members:
         return ""
     return (
-        f"if {node} lost its data, its settings would found a second cluster without {', '.join(sorted(members))}. "
+        f"if {node} lost its data, its settings would create a second cluster without {', '.join(sorted(members))}. "
         f'Give {node} initial_cluster_state = "existing", and no restore_if_empty; do the same on each initial member'
     )
 

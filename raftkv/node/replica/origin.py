@@ -58,7 +58,7 @@ class SnapshotGuard:
         if self._held is None:
             return
         if not self._held.is_tied_to(origin_of(rows.get(FOUNDING_ROW) or b"", meta.configuration)):
-            cause = "nothing shows that it comes from the same founding of the cluster"
+            cause = "nothing shows that it comes from this cluster, and not from another with the same settings"
         elif meta.index >= self._committed.index and meta.term < self._committed.term:
             cause = f"it ends in term {meta.term}, and the node had committed an entry of term {self._committed.term}"
         else:

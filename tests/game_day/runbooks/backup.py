@@ -5,8 +5,7 @@ import re
 from tests.game_day.day import FIRST_LOCATION
 from tests.game_day.machines import Finding, settings_in, until
 from tests.game_day.runbook import CONFIRMED, examples, runbook
-from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import set_up_lost_machines
+from tests.game_day.runbooks.deploy import check_the_cluster, set_up_lost_machines
 
 
 @runbook("backup.md", "Change the backup location")

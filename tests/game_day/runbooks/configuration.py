@@ -2,8 +2,7 @@
 
 from tests.game_day.machines import Finding
 from tests.game_day.runbook import runbook
-from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import rolling_restart
+from tests.game_day.runbooks.deploy import check_the_cluster, rolling_restart
 
 
 @runbook("configuration.md", "Cluster settings")
@@ -15,7 +14,7 @@ def store_setting(day, page):
 
 @runbook("configuration.md", "Change a setting")
 def change_setting(day, page):
-    page.step("Change it in each node's raftkv.toml")
+    page.step("Change the setting in each node's raftkv.toml")
     for machine in day.all_machines:
         original = day.prod / machine.name / "raftkv.toml"
         original.write_text("max_connections = 5000\n" + original.read_text().removeprefix("max_connections = 5000\n"))

@@ -15,7 +15,7 @@ def deploy(day, page):
     for machine in day.machines:
         set_up_machine(day, machine)
     page.step("Start each node").run_on(day.machines, may_block=False)  # in three terminals
-    page.step("Found the cluster").run()
+    page.step("Create the cluster").run()
     for machine in day.machines:
         machine.wait_until_ready()
     page.step("Point your commands at the cluster").run()
@@ -44,3 +44,15 @@ def rolling_restart(day, page):
     page.step("Restart the leader in the same way")
     restart.run(leader)
     page.step("Check that the cluster is healthy").run()
+
+
+@runbook("deploy.md", "Check the cluster")
+def check_the_cluster(day, page):
+    page.step("Wait until the latest write is backed up").run()
+    doctor = page.step("Check the voters")
+    if len(day.machines) % 2:
+        doctor.run()
+    else:
+        doctor.skip('"Update the addresses" says that it warns of an even number of voters')
+    page.step("Check that the backup can be restored").run()
+    page.step("update the copy")

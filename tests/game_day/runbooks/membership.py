@@ -5,8 +5,13 @@ import shutil
 
 from tests.game_day.machines import until
 from tests.game_day.runbook import examples, runbook
-from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import set_up_machine
+from tests.game_day.runbooks.deploy import check_the_cluster, set_up_machine
+
+
+def _delete(day, machine):
+    day.machines.remove(machine)
+    for directory in day.prod / machine.name, machine.etc, machine.data:
+        shutil.rmtree(directory)
 
 
 @runbook("membership.md", "Update the addresses")
@@ -42,16 +47,13 @@ def add_node(day, page, role="voter"):
 
 
 @runbook("membership.md", "Remove a node")
-def remove_node(day, page, n1, is_member=True):
-    """Without `is_member`, take only the steps that "Swap a machine" names."""
+def remove_node(day, page, n1):
     page.replacements = examples(n1=n1)
-    page.step("make n1 a standby").run_if(is_member)
+    page.step("make n1 a standby").run()
     page.step("stop the node for good").run(n1)
-    page.step("Remove the member").run_if(is_member)
-    day.machines.remove(n1)
+    page.step("Remove the member").run()
     page.step("Delete prod/n1")
-    for directory in day.prod / n1.name, n1.etc, n1.data:
-        shutil.rmtree(directory)
+    _delete(day, n1)
     page.step("Update the addresses")
     update_addresses(day)
 
@@ -82,5 +84,8 @@ def swap_machine(day, page):
     n4.edit_settings(r"(?m)^standby = .*\n")
     # A removed node stops by itself. A SIGTERM in its last milliseconds would replace its exit code.
     until(f"{n1.name} to stop", lambda: not n1.is_running)
-    page.step("Take steps 2, 4 and 5 of Remove a node")
-    remove_node(day, n1, is_member=False)
+    page.step("disable the service").run(n1)
+    page.step("Delete prod/n1")
+    _delete(day, n1)
+    page.step("Update the addresses")
+    update_addresses(day)

@@ -5,8 +5,7 @@ import shutil
 from tests.game_day.machines import until
 from tests.game_day.runbook import CONFIRMED, examples, runbook
 from tests.game_day.runbooks.backup import after_restore
-from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import set_up_lost_machines
+from tests.game_day.runbooks.deploy import check_the_cluster, set_up_lost_machines
 
 
 @runbook("recovery.md", "A node that has lost its data")

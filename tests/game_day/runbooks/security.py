@@ -4,8 +4,7 @@ from contextlib import contextmanager
 
 from tests.game_day.machines import until
 from tests.game_day.runbook import runbook
-from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import rolling_restart
+from tests.game_day.runbooks.deploy import check_the_cluster, rolling_restart
 
 
 @contextmanager
@@ -32,7 +31,7 @@ def rotate_secret(day, page):
     with _awaiting("secret_reloaded", day.all_machines):
         page.step("Replace every copy in prod/").run()
         page.step("Copy the secret to each machine").run_for(day.all_machines)
-        doctor = page.step("Repeat it until it passes")
+        doctor = page.step("Repeat the command until it passes")
     doctor.repeat_until_it_passes()
     page.step("Restart the nodes one at a time")
     rolling_restart(day)
@@ -44,8 +43,8 @@ def rotate_secret(day, page):
 def change_passphrase(day, page):
     page.step("Keep the old passphrase").run()
     page.step("Create the new passphrase").run()
-    page.step("Copy it to each machine").run_for(day.all_machines)
-    page.step("Wait until it logs backup_created")
+    page.step("Copy the passphrase to each machine").run_for(day.all_machines)
+    page.step("Wait until the leader logs backup_created")
     with _awaiting("backup_created", day.machines, enough=any):
         rolling_restart(day)
     page.step("Check the cluster")

@@ -4,8 +4,7 @@ import re
 
 from tests.game_day.runbook import runbook
 from tests.game_day.runbooks.backup import back_up
-from tests.game_day.runbooks.checklist import check_the_cluster
-from tests.game_day.runbooks.deploy import rolling_restart
+from tests.game_day.runbooks.deploy import check_the_cluster, rolling_restart
 
 
 def _switch(day, step, machines):

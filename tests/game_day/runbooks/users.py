@@ -1,7 +1,7 @@
 """docs/operations/users.md"""
 
 from tests.game_day.runbook import runbook
-from tests.game_day.runbooks.checklist import check_the_cluster
+from tests.game_day.runbooks.deploy import check_the_cluster
 
 
 def _one_of_each_group(day):
@@ -15,7 +15,7 @@ def add_user(day, page):
     page.step("Give the program")
 
 
-@runbook("users.md", "Change it")
+@runbook("users.md", "Change the password")
 def change_password(day, page):
     page.step("Create the new password").run()
     page.step("Give the new password to the programs")
@@ -29,7 +29,7 @@ def change_password(day, page):
 @runbook("users.md", "If you are locked out")
 def reset_password(day, page):
     page.step("Create a new password").run()
-    page.step("Copy it to each machine").run_for(day.all_machines)
+    page.step("Copy the password to each machine").run_for(day.all_machines)
     page.step("ask for the reset").run_on(_one_of_each_group(day))
     page.step("check the cluster")
     check_the_cluster(day)
