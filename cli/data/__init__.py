@@ -10,5 +10,4 @@
     summary       prints the result of an import
     display       shows records as text
     dict_keys     shows the keys of a dict that are not strings
-    details       the exact rules that `raftkv help` prints
 """

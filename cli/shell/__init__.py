@@ -13,5 +13,4 @@
     batches     groups the lines of a file for pipelining
     quoting     parsing and quoting of byte strings; the key commands use it too
     render      formatting of replies
-    details     the exact rules that `raftkv help` prints
 """
