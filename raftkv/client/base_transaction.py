@@ -54,7 +54,7 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         """The result of each queued command, available after the block. It is empty if objects took part."""
 
     def run(self, command: AnyCommand) -> Any:
-        """Queue `command` and return self. Raises `InvalidRequest` outside the block, where nothing would send it."""
+        """Queue `command` and return self. Raises `InvalidRequest` outside the block, where it might never be sent."""
         if self._active is None:
             raise InvalidRequest(f"the transaction has ended or has not begun; queue {command.name} inside its block")
         return super().run(command)
