@@ -1,4 +1,4 @@
-"""A large dict in one process, beside PySyncObj's `ReplDict` and diskcache's `Index`.
+"""Single writes and a million items in one process, beside PySyncObj's `ReplDict` and diskcache's `Index`.
 
 Each trial runs in a new process, whose memory is its own.
 """
@@ -24,6 +24,7 @@ from raftkv_bench.workloads.shared_dict import per_second
 from raftkv_bench.workloads.starved_node import busy_thread
 
 TITLE: Final = "Large dict"
+WRITES: Final = "Single writes, on one node"
 MEMORY: Final = "loop over scan(): memory above idle"
 FIRST_OF_SCAN: Final = "first item of scan()"
 LOOKUPS: Final[dict[str, Callable[[Any], object]]] = {
@@ -51,10 +52,26 @@ class DiskcacheFacts:
         return version("diskcache")
 
 
-def measure(directory: Path, recorder: Recorder, *, system: str, count: int, seconds: float) -> None:
+class SyncedDiskcacheFacts(DiskcacheFacts):
+    """Describes diskcache with durable commits."""
+
+    name = "diskcache, fsync"
+    settings = "an Index in one SQLite file, with sqlite_synchronous=FULL: not replicated, and each commit is fsynced"
+
+
+def writes(directory: Path, recorder: Recorder, *, system: str, seconds: float) -> None:
+    """Measure one write after another to the dict of `system`, alone and beside a CPU-bound thread."""
+    _record(recorder, _write_rates, directory, system, seconds)
+
+
+def measure(directory: Path, recorder: Recorder, *, system: str, count: int) -> None:
     """Measure the dict of `system` with 1,000 items and with `count`."""
+    _record(recorder, _figures, directory, system, count)
+
+
+def _record(recorder: Recorder, trial: Callable[..., list[tuple[str, float, str]]], *arguments: object) -> None:
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
-        for figure in pool.submit(_figures, directory, system, count, seconds).result():
+        for figure in pool.submit(trial, *arguments).result():
             recorder.figure(*figure)
 
 
@@ -66,10 +83,12 @@ def _opened(directory: Path, system: str) -> Iterator[tuple[Any, Callable[[dict[
         with raftkv.Node(directory, client=None, peer=peer) as node:
             items = raftkv.ReplicatedDict(node, "bench")
             yield items, items.within(_TIMEOUT_S).update
-    elif system == DiskcacheFacts.name:
+    elif system in (DiskcacheFacts.name, SyncedDiskcacheFacts.name):
         from diskcache import Index
 
         index = Index(str(directory))
+        if system == SyncedDiskcacheFacts.name:
+            index.cache.reset("sqlite_synchronous", 2)  # FULL; each thread's connection reads it from the file
         yield index, index.transact()(index.update)
     else:
         from pysyncobj import SyncObj, SyncObjConf
@@ -83,15 +102,20 @@ def _opened(directory: Path, system: str) -> Iterator[tuple[Any, Callable[[dict[
             owner.destroy_synchronous()
 
 
-def _figures(directory: Path, system: str, count: int, seconds: float) -> list[tuple[str, float, str]]:
+def _write_rates(directory: Path, system: str, seconds: float) -> list[tuple[str, float, str]]:
     logging.getLogger("raftkv").setLevel(logging.ERROR)  # starvation is expected
-    figures: list[tuple[str, float, str]] = [("items", count, "")]
-    with _opened(directory, system) as (items, update):
+    with _opened(directory, system) as (_, update):
         write = [lambda: update({"key:0": "x" * 100})]
         write[0]()
-        figures.append(("writes", per_second(write, seconds), "/s"))
+        alone = per_second(write, seconds)
         with busy_thread():
-            figures.append(("writes beside a CPU-bound thread", per_second(write, seconds), "/s"))
+            return [("writes", alone, "/s"), ("writes beside a CPU-bound thread", per_second(write, seconds), "/s")]
+
+
+def _figures(directory: Path, system: str, count: int) -> list[tuple[str, float, str]]:
+    logging.getLogger("raftkv").setLevel(logging.ERROR)  # the loops starve the node
+    figures: list[tuple[str, float, str]] = [("items", count, "")]
+    with _opened(directory, system) as (items, update):
         for size, label in ((_STEP, "1,000 items"), (count, "all items")):
             for first in range(0, size, _STEP):
                 update({f"key:{number}": f"{number:0100}" for number in range(first, first + _STEP)})

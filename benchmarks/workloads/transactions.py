@@ -13,7 +13,6 @@ from raftkv.net.loopback import HOST
 from raftkv_bench.polling import BenchmarkFailed
 from raftkv_bench.results import Recorder
 from raftkv_bench.systems.servers import Servers
-from raftkv_bench.workloads.large_dict import DiskcacheFacts
 from raftkv_bench.workloads.shared_dict import per_second
 
 COSTS: Final = "Transactions: costs"
@@ -29,13 +28,6 @@ _CONTENDERS: Final = 16
 _CONTENDED: Final = f"orders on one counter, {_CONTENDERS} threads"
 _CALLS_PER_SAMPLE: Final = 20
 _TIMEOUT_S: Final = 30.0
-
-
-class SyncedDiskcacheFacts(DiskcacheFacts):
-    """Describes diskcache with durable commits."""
-
-    name = "diskcache, fsync"
-    settings = "an Index in one SQLite file, with sqlite_synchronous=FULL: not replicated, and each commit is fsynced"
 
 
 class _Bank:

@@ -11,6 +11,7 @@ from statistics import mean
 from raftkv_bench.results import read
 from raftkv_bench.tables import marks, number
 from raftkv_bench.workloads import continuous_backup, idle_syncobj, isolation, shared_connection, takeover, transactions
+from raftkv_bench.workloads.large_dict import SyncedDiskcacheFacts
 
 ROOT = Path(__file__).resolve().parents[2]
 FIGURE = r"(\d(?:[\d,.]*\d)?[*†]*)"
@@ -249,7 +250,7 @@ def dict_transactions():
     yield Quote("a list, and takes {} times the CPU time", cost(transactions.TRANSFER))
     rate = partial(median, "dict", transactions.RATES)
     orders = "orders on one counter, 16 threads"
-    systems = "raftkv", "diskcache", transactions.SyncedDiskcacheFacts.name
+    systems = "raftkv", "diskcache", SyncedDiskcacheFacts.name
     for label in ("transfers, 8 threads", orders):
         yield Quote(f"| {label} |" + " {} |" * 3, *(rate(label, system) for system in systems))
     yield Quote("an order's function {} times", rate(f"{orders}: runs per commit"))

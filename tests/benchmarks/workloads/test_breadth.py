@@ -7,7 +7,7 @@ import pytest
 from raftkv_bench.scenarios import Scenario, on, run
 from raftkv_bench.systems.raftkv import Raftkv
 from raftkv_bench.workloads import breadth, cpu_cost
-from raftkv_bench.workloads.transactions import SyncedDiskcacheFacts
+from raftkv_bench.workloads.large_dict import SyncedDiskcacheFacts
 from tests.benchmarks.recording_progress import RecordingProgress
 
 pytestmark = pytest.mark.long
