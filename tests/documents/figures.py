@@ -11,7 +11,7 @@ from statistics import mean
 from raftkv_bench.results import read
 from raftkv_bench.tables import marks, number
 from raftkv_bench.workloads import continuous_backup, idle_syncobj, isolation, shared_connection, takeover, transactions
-from raftkv_bench.workloads.large_dict import SyncedDiskcacheFacts
+from raftkv_bench.workloads.large_dict import WRITES, SyncedDiskcacheFacts
 
 ROOT = Path(__file__).resolve().parents[2]
 FIGURE = r"(\d(?:[\d,.]*\d)?[*†]*)"
@@ -25,7 +25,7 @@ class Quote:
 
     def __init__(self, passage, *figures):
         self.passage = passage
-        self.figures = tuple(one if isinstance(one, str) else number(one) for one in figures)
+        self.figures = tuple(one if isinstance(one, str) else rounded(one) for one in figures)
         self.pattern = re.compile(r"\s+".join(map(re.escape, passage.split())).replace(r"\{\}", FIGURE))
 
     def update(self, text):
@@ -52,16 +52,17 @@ def median(report, scenario, label, system="raftkv"):
 def marked(report, scenario, label, system="raftkv"):
     """Return a rate with the footnote marks that its report gives it."""
     figure = figures_of(report)[scenario, label, system]
-    return number(figure.median) + marks(figure)
+    return rounded(figure.median) + marks(figure)
 
 
 def rounded(value):
     """Return `value` with two significant digits, because a repeated run confirms no more."""
-    return f"{float(f'{value:.2g}'):,g}"
+    value = float(f"{value:.2g}")
+    return f"{value:#.2g}" if 0 < value < 10 else f"{value:,.0f}"
 
 
 def millions(value):
-    return f"{value / 1e6:.1f}"
+    return rounded(value / 1e6)
 
 
 def bullmq_slowdown():
@@ -182,9 +183,9 @@ def backup():
         ratio = median("backup", continuous_backup.COST, continuous_backup.cost_label(destination))
         yield Quote(f"| CPU time per write with uploads to {row} |" + " {} times that without a backup |", ratio)
     restore = partial(median, "backup", continuous_backup.RESTORE)
-    for pieces in ("3,600 pieces", "36,000 pieces"):
-        costs = restore(f"{pieces}: restore"), restore(f"{pieces}: peak memory")
-        yield Quote(f"| restore of 100,000 keys and {pieces}; peak memory |" + " {} s; {} MB |", *costs)
+    for count in ("3,600", "36,000"):
+        costs = restore(f"{count} pieces: restore"), restore(f"{count} pieces: peak memory")
+        yield Quote(f"| restore of 100,000 keys and {count} segments; peak memory |" + " {} s; {} MB |", *costs)
 
 
 def without_a_disk():
@@ -195,7 +196,7 @@ def without_a_disk():
     pause = partial(value, takeover.PAUSE)
     yield Quote("| pause of a deploy after 25 runs, with 10,000 keys | {} s |", pause(takeover.MEDIAN_PAUSE))
     yield Quote("| the same with 100,000 keys | {} s |", pause(f"{takeover.MEDIAN_PAUSE} at ten times the keys"))
-    writes = [value(takeover.DEPLOYS, label) for label in (takeover.LOST, "acknowledged writes")]
+    writes = [number(value(takeover.DEPLOYS, label)) for label in (takeover.LOST, "acknowledged writes")]
     yield Quote("| acknowledged writes lost in 100 deploys | {} of {} |", *writes)
 
 
@@ -208,6 +209,21 @@ def dict_writes():
     yield Quote("| writes/s, 1,000 at a time |" + " {} |" * 4, *embedded("writes, 1,000 outstanding"))
 
 
+def single_writes():
+    rate = partial(median, "dict-writes", WRITES)
+    for row, system in (
+        ("raftkv, one node | yes", "raftkv"),
+        ("diskcache, `synchronous=FULL` | yes", SyncedDiskcacheFacts.name),
+        ("diskcache, defaults | no", "diskcache"),
+        ("PySyncObj, 5 ms batches | no", "PySyncObj"),
+    ):
+        yield Quote(
+            f"| {row} |" + " {} |" * 2, rate("writes", system), rate("writes beside a CPU-bound thread", system)
+        )
+    rounds = figures_of("dict-writes")[WRITES, "writes", "raftkv"].values
+    yield Quote("ranged from {} to {} writes/s", min(rounds), max(rounds))
+
+
 def large_dict():
     value = partial(median, "dict", "Large dict")
     systems = "raftkv", "PySyncObj", "diskcache"
@@ -215,8 +231,6 @@ def large_dict():
     def compared(label):
         return [value(label, system) for system in systems]
 
-    yield Quote("| sequential writes/s | {} | {} | {} |", *compared("writes"))
-    yield Quote("| the same, beside a CPU-bound thread | {} | {} | {} |", *compared("writes beside a CPU-bound thread"))
     yield Quote("| first of a million keys | {} ms | {} ms | {} ms |", *compared("first key, all items"))
     yield Quote("| the same, with `scan()` | {} ms | | |", value("first item of scan(), all items"))
     costs = "", ": memory above idle"
@@ -227,7 +241,7 @@ def large_dict():
 
 def local_reads():
     rate = partial(median, "dict", "Local reads", "first reads, 20,000 keys")
-    yield Quote("| first reads of 20,000 keys | {} | {} million |", round(rate(), -3), millions(rate("PySyncObj")))
+    yield Quote("| first reads of 20,000 keys | {} | {} million |", rate(), millions(rate("PySyncObj")))
     for row, label in (
         ("repeated reads of 1,000 keys", "repeated reads, 1,000 keys"),
         ("repeated reads of 20,000 keys", "repeated reads, 20,000 keys"),
@@ -253,7 +267,7 @@ def dict_transactions():
     systems = "raftkv", "diskcache", SyncedDiskcacheFacts.name
     for label in ("transfers, 8 threads", orders):
         yield Quote(f"| {label} |" + " {} |" * 3, *(rate(label, system) for system in systems))
-    yield Quote("an order's function {} times", rate(f"{orders}: runs per commit"))
+    yield Quote("only {} times for 100 commits", number(100 * rate(f"{orders}: runs per commit")))
 
 
 def files_and_coordination():
@@ -305,6 +319,7 @@ PAGES = {
         backup,
         without_a_disk,
         dict_writes,
+        single_writes,
         large_dict,
         local_reads,
         idle_syncobjs,

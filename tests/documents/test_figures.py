@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.documents.figures import PAGES, ROOT, Quote, quotes, updated
+from tests.documents.figures import PAGES, ROOT, Quote, quotes, rounded, updated
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -26,7 +26,12 @@ def test_every_row_of_results_is_compared(page, heading):
 
 def test_wrong_figures_and_marks_are_replaced():
     quote = Quote("64 clients: {} and {}.", 1234.4, "5.00*")
-    assert quote.update("With 64 clients: 99†\nand 5.00. More.") == "With 64 clients: 1,234\nand 5.00*. More."
+    assert quote.update("With 64 clients: 99†\nand 5.00. More.") == "With 64 clients: 1,200\nand 5.00*. More."
+
+
+def test_a_figure_has_two_significant_digits():
+    values = 0, 0.324, 1.96, 9.96, 36.9, 14_128, 4_296_612
+    assert [*map(rounded, values)] == ["0", "0.32", "2.0", "10", "37", "14,000", "4,300,000"]
 
 
 def test_a_reworded_passage_fails_instead_of_going_unchecked():
