@@ -5,7 +5,7 @@
     init          `init`: the files of a secure cluster
     init_plan     the addresses and data directories of its nodes
     init_files    the files that the settings of added nodes name
-    bootstrap     `bootstrap`: founds a cluster of servers, once
+    bootstrap     `bootstrap`: creates a cluster of servers, once
     node          `node`: run a node
     config        `config check` and `config show`
     cluster_config  `config get`, `set` and `unset`

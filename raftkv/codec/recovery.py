@@ -1,4 +1,4 @@
-"""The values that `raftkv recover` and the nodes exchange; see docs/internals/recovery.md."""
+"""The values that `raftkv recover` and the nodes exchange; see docs/internals/consensus.md#recovery."""
 
 from typing import Annotated
 

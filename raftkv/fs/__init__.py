@@ -1,6 +1,6 @@
 """A file system in the cluster, for fsspec and everything built on it. Its protocol is ``raftfs``.
 
-It runs in the client, on ordinary commands. docs/internals/file-system.md explains the design.
+It runs in the client, on ordinary commands. `layout` has the stored format, and `draft` explains a commit.
 
 ::
 

@@ -3,6 +3,8 @@
 An operation starts without any lock. After conflicts it queues for the file system's fair lock. If clients without the
 lock still interfere, it closes the *gate*, which sends all writers to that queue. Only progress depends on the lock and
 the gate: watched revisions decide every commit, so a holder that hangs or dies harms no file.
+
+The lock is ``raftfs:lock``. A holder that dies delays the others for its lease of 3 seconds.
 """
 
 from collections.abc import Callable

@@ -2,6 +2,8 @@
 
 Invariant: the resulting tree and the error are those of one commit for each change, in order. So a batch that fails is
 repeated change by change, and readers need not see its changes together.
+
+A batch takes as many files as keep its draft narrow and its commit in one write. It does not change ``epoch``.
 """
 
 from typing import Self

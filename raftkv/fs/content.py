@@ -5,6 +5,9 @@ Invariants:
 - A chunk is stored after a checksum that also covers its blob and number, and every read verifies it.
 - Each chunk is written together with its blob's TTL, so no crash leaves content behind.
 - An upload with a failed write is never committed. That write might still arrive, and give a live file a TTL.
+
+Chunks are read at the session level from any node, at an index no lower than the revision that ``version`` had when
+the entry was read. An embedded node that is its cluster's only member reads entries and chunks from its own state.
 """
 
 import errno

@@ -2,6 +2,14 @@
 
 A *narrow* draft has read a few entries, and conflicts only with changes to those. So writers of different files in one
 directory never meet. A *wide* draft has listed a directory or read many entries, and conflicts with every commit.
+
+A draft derives the blobs' reference counts from the changed entries, and commits with `RAFTKV.EXEC`:
+
+- A narrow draft watches the ``changed:`` keys of its entries and of all directories above them. It also watches the
+  blobs whose counts it lowers.
+- A wide draft watches ``version``, and its commit invalidates every narrow draft.
+- A draft that changes nothing is valid if the revision of ``epoch`` stayed the same during its reads. If the user may
+  not read revisions, the key's value is compared instead.
 """
 
 import errno

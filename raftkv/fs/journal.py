@@ -5,6 +5,14 @@ journal. No operation proceeds while there is a journal, and any client complete
 
 The first steps take the TTL off the new blobs and then check them, and change nothing visible. If a blob has expired,
 the journal is replaced by the steps that undo the earlier ones.
+
+A commit is large if it has more than 256 KiB or 64 new blobs. Its list of steps is staged with a TTL, and renamed to
+``journal`` under the draft's watches. Each step is then applied and popped in one write that watches the journal, so no
+step is applied twice. A waiting client takes over after a second without progress. It applies only steps that stay
+within ``raftfs:``, so a journal cannot borrow that client's rights.
+
+A cluster without space still accepts the steps of a journal. It also stages a commit that only removes files, whose ID
+begins with ``removal:`` (`kv.growth`).
 """
 
 import errno

@@ -1,4 +1,27 @@
-"""The keys of the file system, and the format of directory entries. All keys start with ``raftfs:``."""
+"""The keys of the file system, and the format of directory entries. All keys start with ``raftfs:``.
+
+These keys are a stored format. The nodes know nothing about them.
+
+- ``dir:LOCATION`` is a hash from each name to the MessagePack array
+  ``[is directory, mtime ns, CRC-64/XZ, [[blob id, size] …]]``. `mv` and `copy` append their time in ns.
+- ``blob:ID`` is a hash from each chunk number to an xxh3-64 and up to 128 KiB. The checksum is seeded with the first
+  8 bytes of the blob's id, exclusive-or the chunk's number. The field ``references`` counts the entries that name the
+  blob.
+- ``version`` is a counter that every commit writes. ``epoch`` is a counter that a commit writes if readers must not
+  see it in part.
+- ``changed:LOCATION`` is created and deleted whenever the entry changes, which changes the key's revision.
+- ``gate`` is a string that exists while one client needs all other writers to wait.
+- ``staged:ID``, ``journal`` and ``undo`` are lists with the steps of a large commit. The string ``done:ID`` shows the
+  writer of a journal that it was applied.
+
+The location of a file is its path, and the location of the root is empty. So a lookup or a listing takes one round trip
+at any depth, while renaming a directory rewrites all the entries below it.
+
+Blobs are immutable. An append adds a blob, or replaces the last one if that is smaller than a chunk.
+
+Invariant: a blob has a TTL exactly while no entry names it. A commit checks that a new blob is complete and removes its
+TTL, and the commit that drops the last reference sets the TTL again.
+"""
 
 import errno
 import time

@@ -5,10 +5,10 @@ timers and I/O. Nothing here opens a socket, starts a thread or reads a system c
 
 Its parts:
 
-- `router/`: which request waits for what, and what its client is told. It is pure.
+- `router/`: which request waits for what, and which reply its client gets. It is pure.
 - `replica/`: executes a Ready; also compaction, snapshot transfer and consistency checks.
 - `repair/`: checks and repairs the log and the state at the node's start.
-- `membership/`: joining a cluster, and the autopilot.
+- `membership/`: joining and leaving a cluster, moving votes, and the autopilot.
 - `shards/`: splitting a group, and the links between groups.
 
 The modules that connect them:

@@ -86,7 +86,7 @@ Modules
     disk_latency  distinguishes a slow disk from a hung one
     pause         announces that a very large write may delay the leader
     eligibility   whether a node may campaign
-    restored      voting rules for a node whose data directory may be an old copy
+    old_copy      voting rules for a node whose data directory may be an old copy
     log           the in-memory view of the log
     progress      the leader's replication state and flow control for each peer
     read_index    ReadIndex rounds and leader leases

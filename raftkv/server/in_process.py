@@ -2,6 +2,9 @@
 
 A request that is handed off is input like any other. Only a short reply returns that way. For every other output, the
 caller is sent to the socket, so backpressure and the reply budget apply as they do to any client.
+
+A write is still wrapped in RAFTKV.ONCE. After a write with an unknown outcome, the client uses only the socket until a
+later write has been applied, because a handoff could overtake what lies unread in a socket.
 """
 
 import asyncio

@@ -114,7 +114,7 @@ The tests of Redis 7.0.15 can run against any node of a running cluster:
 ```
 
 The tags exclude tests of Redis's memory, files and replication. Scripts and functions have
-[their own results](../internals/scripts.md#testing). The unit for latency needs missing features, and those for ACL users
+[their own results](../internals/testing.md#scripts). The unit for latency needs missing features, and those for ACL users
 and the slow log were not run. The fuzz and stress
 tests, the `SCAN` regression test, the large `SORT`s and `PFCOUNT multiple-keys merge` were skipped, because they send
 tens of thousands of sequential writes that each wait for an fsync. Of the remaining tests, these fail:

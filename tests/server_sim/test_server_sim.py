@@ -101,7 +101,7 @@ def test_every_other_seed_takes_no_step_that_the_manual_advises_against():
 
 def test_every_excuse_is_explained_and_the_manual_lists_every_known_fault():
     names = {value for name, value in vars(excuses).items() if name.isupper() and isinstance(value, str)}
-    page = (ROOT / "docs" / "internals" / "simulation.md").read_text()
+    page = (ROOT / "docs" / "internals" / "testing.md").read_text()
     assert names >= KNOWN_FAULTS.keys()
     assert not [name for name in names if f"`{name}`" not in (page if name in KNOWN_FAULTS else excuses.__doc__)]
 
@@ -119,7 +119,7 @@ class KnownFault(Exception):
 
 
 @pytest.mark.long
-@pytest.mark.xfail(raises=KnownFault, reason="see Known faults in docs/internals/simulation.md")
+@pytest.mark.xfail(raises=KnownFault, reason="see Known faults in docs/internals/testing.md")
 @pytest.mark.parametrize("name", KNOWN_FAULTS)
 def test_the_script_of_a_known_fault_keeps_the_rules(name):
     done = simulate("--script", name, "--strict", "--seeds", 10, "--jobs", 1, "--until", ".")
@@ -129,7 +129,7 @@ def test_the_script_of_a_known_fault_keeps_the_rules(name):
 
 
 @pytest.mark.long
-@pytest.mark.xfail(raises=KnownFault, reason="see False alarms in docs/internals/simulation.md")
+@pytest.mark.xfail(raises=KnownFault, reason="see False alarms in docs/internals/testing.md")
 def test_the_operator_mounts_no_volume_over_the_last_copy_of_a_write():
     script = (
         "network lan; install n1; install n2; install n3; recommended; found n1 n2 n3; unmount n2; start n2; settle; "

@@ -6,5 +6,5 @@
     periods    the restorable periods of a log, and its gaps
     rollback   makes an earlier state the newest
     pruning    deletes superseded logs, or one side of a fork
-    export     copies the state of one moment, for `raftkv.admin.transfer.export`
+    export     copies the state at one point in time, for `raftkv.admin.transfer.export`
 """

@@ -1,4 +1,6 @@
-"""Begins a new epoch on running nodes, for `raftkv recover` and `raftkv backup restore`. See docs/internals/recovery.md.
+"""Begins a new epoch on running nodes, for `raftkv recover` and `raftkv backup restore`.
+
+docs/internals/consensus.md#recovery has the protocol.
 
 - `decision`: who takes part, which source is chosen, and when the command refuses. It is pure.
 - `survey`: asks the nodes and the backups.

@@ -28,6 +28,6 @@
     destination      the database that an import writes, from a file or from a server
     leftovers        notices the keys that a cluster has and an imported Redis lacks
     report           counts and reports the outcomes of an import
-    snapshot         a local copy of one moment of a cluster, and its records
+    snapshot         a local copy of a cluster at one point in time, and its records
     live             reads and polls the keys of a running cluster
 """

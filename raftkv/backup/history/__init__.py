@@ -1,6 +1,6 @@
-"""History: the state of any recent moment, rebuilt from old checkpoints and the log entries after them.
+"""History: the state of any recent point in time, rebuilt from old checkpoints and the log entries after them.
 
-It is local to each node, and no machine rule. docs/operations/history.md describes it for operators.
+It is local to each node, and is not replicated. docs/operations/history.md describes it for operators.
 
 =========  ======================================================================
 protocol   the requests and pages of RAFTKV.HISTORY, and a client's cursor
@@ -9,7 +9,7 @@ selection  which database, keys and files a request means
 nodes      runs a query at the first node that can answer it
 spans      the files: a checkpoint with the entries that follow it
 archive    all spans of a node: adding to them, and keeping them within limits
-replay     rebuilds the state of a moment, and lists the writes since one
+replay     rebuilds the state at a point in time, and lists the writes since then
 names      the name of a logged command
 later      what has been written since a write that is to be undone
 removals   what a command removes by name, whether or not it finds it

@@ -3,8 +3,8 @@
 ::
 
     source      chooses the logs that a restore reads, for every command and every start
-    groups      which groups of a sharded cluster belong together at a moment
-    plan        chooses the full backup and the pieces that lead to a moment
+    groups      which groups of a sharded cluster belong together at a point in time
+    plan        chooses the full backup and the log segments that lead to a point in time
     replay      rebuilds the state that a plan leads to
     automatic   the restore of a node that starts with `restore_if_empty`
     takeover    the start of a node with `take_over`

@@ -3,7 +3,7 @@
 ::
 
     entries   reads the next entries from a node's history
-    branch    chooses the piece that a leader continues, and adds to it
+    branch    chooses the log segment that a leader continues, and adds to it
     position  how far a node's backup is known to reach
     lag       how much a node would lose now
     requests  what a node asks of its destination

@@ -1,4 +1,7 @@
-"""The dry run of FUNCTION LOAD and RESTORE: runs each library's code, to learn which functions it registers."""
+"""The dry run of FUNCTION LOAD and RESTORE: runs each library's code, to learn which functions it registers.
+
+The record of a load has one call, which stores the libraries and what they registered.
+"""
 
 from collections.abc import Callable
 

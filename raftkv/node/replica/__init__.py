@@ -11,7 +11,7 @@ unchanged. `raftkv.node` decides when it runs.
 - `log_retention`: keeps the entries that a peer needs after a snapshot.
 - `store_lifecycle`: reopens the store, drops it, and installs snapshots.
 - `snapshot_transfer`: sends and receives snapshots.
-- `origin`: keeps the data apart from that of another founding of the cluster.
+- `origin`: keeps the data apart from that of another cluster with the same settings.
 - `consistency_check`: compares the replicas' state digests.
 - `quarantine`: keeps a diverged state out of service across restarts.
 - `disk_space`: the space accounting: reserve and quota, here and at peers.

@@ -11,6 +11,6 @@
     status       the slot map for clients and operators
     local_group  this node's own group: its members, and proposing its steps
 
-`kv.shards` holds the replicated state, `recovery.fork` turns a standby into a node of the child, and
+`kv.shards` holds the replicated state, `node.repair.fork` turns a standby into a node of the child, and
 `server.group_links` carries the messages.
 """

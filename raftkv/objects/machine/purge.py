@@ -5,6 +5,9 @@ which every program saves a snapshot without a call history. It then deletes the
 any call history that is still there. Calls that follow the request are newer than the purge.
 
 A SyncObj's entries are signed, so it cannot be asked. Only what its snapshot already covers is deleted.
+
+The request is a journal entry with one record, an empty `Control` named ``purge``. A program obeys at once, or when it
+next opens the machine. The purge has succeeded if no call lies between the snapshot's entry and the request.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""A node's part in `raftkv recover` and `raftkv backup restore`. See docs/internals/recovery.md.
+"""A node's part in `raftkv recover` and `raftkv backup restore`. See docs/internals/consensus.md#recovery.
 
 - `requests`: answers the operator in every phase, and takes a leaderless node out of its cluster.
 - `held`: the phase in which a node waits for the new epoch, or begins it.

@@ -1,4 +1,4 @@
-"""A seeded simulation of many runs of a program on one backup location. See docs/internals/simulation.md.
+"""A seeded simulation of many runs of a program on one backup location. See docs/internals/testing.md.
 
 =========  ====================================================================
 scheduler  threads and clocks on virtual time, put in place of the real ones

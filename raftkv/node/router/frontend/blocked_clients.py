@@ -30,6 +30,9 @@ Invariants:
 
 If a client disconnects during an attempt, the element may be popped and lost, as in Redis. Waking several poppers at
 once would save rounds, but an outage could then lose an element for each of them.
+
+Timeouts use the node's monotonic clock. A parked client gets an error if its node loses its state, or knows no leader for
+a request timeout. XREAD BLOCK is logged too, so it misses no later entry; `$` means the last entry at the first attempt.
 """
 
 import heapq

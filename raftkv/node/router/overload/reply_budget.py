@@ -15,6 +15,15 @@ While anything waits, the server is quicker to disconnect a client that holds pa
 
 Waiting does not free a subscriber's messages, nor the popped values of a client that hangs, which must not be dropped.
 They count against a *reserve* instead, so that they keep nobody waiting.
+
+Every replica computes the reply to a write, whose size is unknown until then. Three rules bound that memory:
+
+1. A replica drops each long reply at once, unless the write came from one of its own clients (`kv.kept_replies`). A
+   node that replays its log keeps no reply.
+2. From machine version 10, the log defers a node's commands while that node has yet to acknowledge 8 MiB of replies.
+   Below that version, a client whose long reply is dropped gets UNCERTAIN.
+3. While the budget is exhausted, the node submits no queued or deferred write that returns values. The writes of other
+   connections pass them.
 """
 
 from itertools import islice

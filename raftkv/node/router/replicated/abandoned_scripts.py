@@ -3,6 +3,12 @@
 A script is *abandoned* if its client has hung up while it may still take effect. A queued script that equals an
 abandoned one may be its resend, or the call of another client. So it waits until that outcome is known, and is refused
 if the abandoned script becomes overdue first. A refused script is never run.
+
+Two scripts are equal if their code, keys, arguments, database and user are. A script is overdue once it is older than
+`request_timeout_ms`. The equal script then gets UNCERTAIN, and so do the writes that were queued with it in one pipeline.
+
+A resent script still runs twice, as INCR would, if it goes to another node or to the successor of a replaced instance,
+or if the stall ends before the resend is refused.
 """
 
 from collections.abc import Callable, Iterable, Iterator

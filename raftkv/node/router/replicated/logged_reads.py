@@ -9,6 +9,8 @@ Invariants:
 - A withdrawn read starts once all earlier requests of its connection are answered, and no later write is queued until
   the read is answered.
 - A logged read is no write of its connection: WAIT does not wait for it, and its outcome is never uncertain.
+
+A read is also withdrawn if the scripts before it in its entry took over 100 ms, or over 10 ms if that changes its reply.
 """
 
 from collections import deque
