@@ -28,4 +28,5 @@
     bench_output  its streams and files
     completion    `completion`
     demo          `demo`
+    details       the exact rules that `raftkv help` prints
 """

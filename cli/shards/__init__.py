@@ -6,4 +6,5 @@
     option    --group, for the commands that act on one group
     display   prints the groups
     previews  prints what enabling sharding or a split would do
+    details   the exact rules that `raftkv help` prints
 """

@@ -1,8 +1,9 @@
-"""Keeps a cluster within the nodes that could found it again. See docs/internals/founding.md. This module is pure.
+"""Keeps a cluster within the nodes that could create it again. This module is pure.
 
-Empty nodes cannot know whether they are new or have lost their disks, and some settings let them found a cluster. That
+Empty nodes cannot know whether they are new or have lost their disks, and some settings let them create a cluster. That
 takes every node in the setting `cluster`. So it is harmless as long as no other node has a disk of the cluster, and
-those nodes meet every quorum. A leader refuses a change that would end this, until the settings no longer found.
+those nodes meet every quorum. A leader refuses a change that would end this, until the settings no longer do so.
+docs/internals/consensus.md#why-no-second-cluster-can-form has the argument.
 """
 
 from collections.abc import Collection, Mapping
