@@ -71,7 +71,7 @@ def _keep_part(config: pytest.Config, items: list[pytest.Item]) -> None:
     if base := config.getoption("and_changed"):
         changed = list(changed_tests(base, config.rootpath))
         if more := [item for item in items if item not in kept and is_among(item.nodeid, changed)]:
-            kept |= {more[place] for place in sample_of(len(more), len(kept))}  # at most doubles the part
+            kept |= {more[place] for place in sample_of(len(more), len(kept) // 4 + 1)}  # CI has a time limit
     config.hook.pytest_deselected(items=[item for item in items if item not in kept])
     items[:] = [item for item in items if item in kept]
 

@@ -13,6 +13,7 @@ TREES = ("benchmarks", "cli", "docs", "examples", "raftkv", "tests")
 FROZEN = (
     ROOT / "tests/compat/old",
     ROOT / "tests/compat/documented/catalogue.py",
+    ROOT / "tests/compat/documented/upgrade_steps.toml",
     ROOT / "raftkv/kv/versions/v1_rules.py",
 )
 """Code that describes an earlier release, and may name the pages that it had."""
