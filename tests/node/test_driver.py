@@ -7,7 +7,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from raftkv.codec.peer_messages import Quarantine, TransferRequest
+from raftkv.codec.peer_messages import Health, Quarantine, TransferRequest
 from raftkv.errors import NotLeader
 from raftkv.kv.batch import NO_OFFSETS
 from raftkv.kv.log_clock import LogClock
@@ -38,6 +38,7 @@ class Harness:
         self.unsent_commits: set[int] = set()
         raft.has_news = self.unsent_commits.__contains__
         self.router: Any = Mock(awaited_match_index=0)
+        self.join, self.connected = Mock(), {"n2"}
         other: Any = Mock()
         runtime = NodeRuntime(
             monotonic_ms=lambda: self.now_ms,
@@ -48,7 +49,7 @@ class Harness:
             background=other,
             background_read=other,
             send=other,
-            is_connected=other,
+            is_connected=self.connected.__contains__,
             membership=other,
             reply=other,
             submit_requests=other,
@@ -58,7 +59,7 @@ class Harness:
         self.driver = Driver(runtime, ReplicaSettings(tick_ms=TICK_MS, heartbeat_ticks=HEARTBEAT_TICKS))
         self.clock = LogClock("n1")
         self.driver.attach(self.replica, self.router, self.clock, other, other, ())
-        self.peers = PeerEvents(self.driver, runtime, self.replica, self.router, *[other] * 7)
+        self.peers = PeerEvents(self.driver, runtime, self.replica, self.router, self.join, *[other] * 6)
 
     @property
     def happened(self) -> list[str]:
@@ -93,6 +94,13 @@ def test_ticks_precede_a_lost_connection(node: Harness) -> None:
     node.now_ms += 4 * TICK_MS
     node.peers.disconnected("n2")
     assert node.happened == ["4 ticks", "peer_lost"]
+
+
+def test_a_report_that_follows_a_disconnection_does_not_undo_it(node: Harness) -> None:
+    """Otherwise empty voters would take a peer with data for a running one, although it has stopped."""
+    for sender in "n2", "n3":
+        node.peers.received(sender, Health((), 0, 0, None, "", committed=5))
+    assert node.join.peer_lost.call_args_list == [call("n3", node.now_ms)]
 
 
 def test_ticks_precede_requests(node: Harness) -> None:
