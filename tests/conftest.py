@@ -15,6 +15,7 @@ import structlog
 from tests.e2e.forked_nodes import stop_servers
 from tests.kv.redis_server import RedisServer
 from tests.repeat import changed_tests
+from tests.server_sim.marked.items import replace_simulated
 from tests.skips import refuse_unlisted, summarize
 from tests.tiers import ROTATION, is_among, is_listed_as_long, part, sample_of
 
@@ -38,6 +39,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "markers", "long: takes more than about 0.1 s; runs in `make test-slow`, not in `make test`"
     )
     config.addinivalue_line("markers", "exhaustive: runs in `make test-all`; the release check runs a sample")
+    config.addinivalue_line("markers", "simulated: runs on a virtual clock and network; counts as long")
     config.addinivalue_line("markers", "unsampled: set on the cases outside a sample; they run only in `make test-all`")
     config.addinivalue_line(
         "markers", "sample(count): only `count` evenly spaced cases run as usual; the others are exhaustive"
@@ -63,6 +65,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     result = yield
     if config.getoption("part"):
         _keep_part(config, items)
+    replace_simulated(config, items)
     return result
 
 
@@ -77,7 +80,7 @@ def _keep_part(config: pytest.Config, items: list[pytest.Item]) -> None:
 
 
 def _mark_tiers(items: list[pytest.Item]) -> None:
-    """Mark the cases outside a test's sample as exhaustive, and every exhaustive or listed test as long."""
+    """Mark the cases outside a test's sample as exhaustive, and every exhaustive, simulated or listed test as long."""
     sampled = defaultdict(list)
     for item in items:
         if marker := item.get_closest_marker("sample"):
@@ -89,7 +92,7 @@ def _mark_tiers(items: list[pytest.Item]) -> None:
                 case.add_marker(pytest.mark.exhaustive)
                 case.add_marker(pytest.mark.unsampled)
     for item in items:
-        if item.get_closest_marker("exhaustive") or is_listed_as_long(item.nodeid):
+        if any(map(item.get_closest_marker, ("exhaustive", "simulated"))) or is_listed_as_long(item.nodeid):
             item.add_marker(pytest.mark.long)
 
 

@@ -100,7 +100,7 @@ async def no_answers(guard, addresses):
     return {}
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("settings", [{}, {"cluster": None, "listens": True}], ids=["asks", "is dialed"])
 def test_a_restored_node_leaves_a_working_cluster_alone(site, settings, monkeypatch):
     """It stays down while that cluster is down too, until the operator decides."""
@@ -116,7 +116,7 @@ def test_a_restored_node_leaves_a_working_cluster_alone(site, settings, monkeypa
     assert node.start().client.get("key") == b"old"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_copy_from_before_a_restored_cluster_grew_leaves_it_alone(site, monkeypatch):
     for one in backed_up(site):
         one.close()
@@ -132,7 +132,7 @@ def test_a_copy_from_before_a_restored_cluster_grew_leaves_it_alone(site, monkey
     assert [one.client.get("key") for one in later] == [b"newest"] * 2
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_current_directory_starts_although_it_has_a_stale_restore_mark(site):
     """A move in two passes without `--delete` leaves the mark, which the second member's arrival had removed."""
     backed_up(site, ("n1",))
@@ -156,7 +156,7 @@ def diagnosis(command, node):
     return result.exit_code, "unconfirmed" in result.output
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_peer_that_refuses_the_secret_is_not_silent(site):
     """The node stays down while its peers are down too, and serves once an empty one accepts its secret."""
     healthy = backed_up(site)
@@ -170,7 +170,7 @@ def test_a_peer_that_refuses_the_secret_is_not_silent(site):
     assert not (site.root / "restored" / "n3" / REFUSED_PATH).exists()
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_health_and_doctor_report_an_unconfirmed_restore(site):
     """Silent peers are a warning, and one that refuses is an error. A second member ends both."""
     backed_up(site, ["n1"])
@@ -192,7 +192,7 @@ def test_a_cluster_is_replaced_on_request(site):
     eventually(lambda: all(one._run._stopped for one in healthy))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_cluster_with_a_leader_ignores_a_restore_that_did_not_find_it(site):
     """So it is after a partition in which the restored node has gained members, and no longer asks."""
     healthy = backed_up(site)
@@ -204,7 +204,7 @@ def test_a_cluster_with_a_leader_ignores_a_restore_that_did_not_find_it(site):
     assert all(map(serves, healthy))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("options", [(), ("--new-cluster",), ("--replace-cluster",)])
 def test_one_of_three_restored_nodes_serves(site, options):
     """They start together. Once a node has joined the winner, it is an ordinary cluster."""
@@ -216,7 +216,7 @@ def test_one_of_three_restored_nodes_serves(site, options):
     assert not (site.root / "restored" / winner.name / RESTORED_PATH).exists()
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_restored_nodes_that_meet_later_do_not_both_continue(site, monkeypatch):
     """They could not reach each other when they started."""
     backed_up(site, ["n1"])

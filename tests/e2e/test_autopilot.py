@@ -1,13 +1,13 @@
 """The autopilot on real nodes: it transfers leadership, removes dead members, and can be paused."""
 
 import json
-import subprocess
-import sys
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
+from raftkv_cli.main import main
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import MakeCluster
 
@@ -17,8 +17,9 @@ SHORT = ("--leader-moves-after-ms", "1000", "--remove-member-after-ms", "5000")
 def autopilot(cluster: Cluster, *words: str) -> str:
     """What `raftkv autopilot` prints."""
     servers = ",".join(map(cluster.address, cluster.running()))
-    command = [sys.executable, "-m", "raftkv_cli", "autopilot", *words, "--server", servers]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+    result = CliRunner().invoke(main, ["autopilot", *words, "--server", servers])
+    assert result.exit_code == 0, result.output
+    return result.stdout
 
 
 def report(cluster: Cluster) -> dict[str, Any]:

@@ -1,8 +1,6 @@
 """Membership changes under load: no acknowledged write is lost, and non-members learn that they are not members."""
 
 import shutil
-import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -10,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
 from raftkv import connect
@@ -21,6 +20,7 @@ from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.replay import LOG_DIRECTORY, survey_log
 from raftkv.storage.wal.segment import SegmentScan, read_header, segment_path
 from raftkv_cli.devcluster.processes import Nodes, Ports, plan
+from raftkv_cli.main import main
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import CLUSTERS
 
@@ -147,7 +147,7 @@ def test_every_node_is_replaced_under_load(begin: Begin) -> None:
         cluster.wait_for_roles(**voters("n5"))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_node_without_its_data_is_replaced_by_itself(begin: Begin) -> None:
     """The node reports why it does not count. On an operator's command, it replaces its old incarnation and votes."""
     cluster = begin(3, 3)
@@ -208,7 +208,7 @@ def test_a_member_moves(begin: Begin) -> None:
     cluster.wait_for_leader(but_not=others[0])
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_standby_has_no_vote_until_it_is_promoted(begin: Begin) -> None:
     """It has the data, and takes the place of a dead node in one step."""
     cluster = begin(3, 4)
@@ -224,7 +224,7 @@ def test_a_standby_has_no_vote_until_it_is_promoted(begin: Begin) -> None:
     assert make_plan(status, [("demote", standby)]).phases[0].may_fail == 1
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_change_that_would_stop_the_cluster_is_refused(begin: Begin) -> None:
     """Of five nodes two are dead: a living one cannot be removed, the dead ones can."""
     cluster = begin(5, 5)
@@ -245,7 +245,7 @@ def test_a_change_that_would_stop_the_cluster_is_refused(begin: Begin) -> None:
     cluster.wait_for_roles(**voters(leader, *alive))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_new_cluster_is_forced_from_the_last_node(begin: Begin) -> None:
     """Two of three nodes are lost for ever. The third goes on with what it holds, others join it, and one that was thought dead is none of
     them."""
@@ -255,7 +255,7 @@ def test_a_new_cluster_is_forced_from_the_last_node(begin: Begin) -> None:
     cluster.wait_until_equal()
     cluster.kill("n1", "n2", "n3")
     directory = str(cluster.data_dir("n1"))
-    assert raftkv("recover", "--data-dir", directory, "--cluster-name", "another").returncode == 2
+    assert raftkv("recover", "--data-dir", directory, "--cluster-name", "another").exit_code == 2
     shown = raftkv("recover", "--data-dir", directory, "--show")
     assert "n1 belongs to the cluster raftkv, whose voters are n1, n2, n3." in shown.stdout
     done = raftkv("recover", "--data-dir", directory, "--cluster-name", "raftkv")
@@ -293,7 +293,7 @@ def test_a_node_alone_that_doubts_its_log_says_what_to_do(begin: Begin) -> None:
     cluster.start("n1")
     assert cluster.process("n1").wait(30) == 1
     done = raftkv("recover", "--data-dir", directory, "--cluster-name", "raftkv")
-    assert done.returncode == 0, done.stderr
+    assert done.exit_code == 0, done.stderr
     cluster.start("n1")
     with cluster.redis(cluster.wait_for_leader()) as client:
         assert client.get("first") == "kept"
@@ -314,19 +314,12 @@ def spoil_the_last_group(directory: Path) -> None:
     path.write_bytes(data)
 
 
-def raftkv(*arguments: str) -> subprocess.CompletedProcess[str]:
+def raftkv(*arguments: str) -> Result:
     """Run a command of `raftkv`."""
-    return subprocess.run(
-        [sys.executable, "-m", "raftkv_cli", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-        stdin=subprocess.DEVNULL,
-    )
+    return CliRunner().invoke(main, arguments)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_all_members_move_at_once(begin: Begin) -> None:
     """Each node is given the new address of one other, and they all find each other."""
     cluster = begin(3, 6)
@@ -344,7 +337,7 @@ def test_all_members_move_at_once(begin: Begin) -> None:
     cluster.wait_until_equal()
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
     """The wiped founder gets founding settings while the others are down. It stops as soon as they dial it."""
     cluster = begin(1, 3)
@@ -370,14 +363,14 @@ def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(be
     assert "member replace n1" in cluster.log("n1")
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_the_epoch_before_ends_when_it_meets_the_next(begin: Begin) -> None:
     """Two of three nodes were thought to be lost, and n1 has founded the cluster again. They come back with their data, and stop."""
     cluster = begin(3, 3)
     cluster.wait_until_equal()
     cluster.kill("n1", "n2", "n3")
     done = raftkv("recover", "--data-dir", str(cluster.data_dir("n1")), "--cluster-name", "raftkv")
-    assert done.returncode == 0, done.stderr
+    assert done.exit_code == 0, done.stderr
     for name in cluster.names:
         cluster.start(name)
     for name in ("n2", "n3"):

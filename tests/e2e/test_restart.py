@@ -76,7 +76,7 @@ def test_a_data_directory_has_one_owner(cluster: Cluster) -> None:
     assert cluster.redis("n1").set("k", "v") is True
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_wiped_node_does_not_count(cluster: Cluster) -> None:
     """A node that comes back under its name with an empty directory gets the data, and its acknowledgement makes no quorum."""
     leader = cluster.wait_for_leader()
@@ -211,7 +211,7 @@ def test_log_corruption_is_repaired_from_the_other_nodes(cluster: Cluster) -> No
     check_all(cluster, written)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_corruption_that_the_state_covers_needs_no_other_node(make_cluster: MakeCluster) -> None:
     """A node that stopped in order has everything in its state, so its log begins after that; also when it is all alone; it says
     that it found corruption."""
@@ -226,7 +226,7 @@ def test_corruption_that_the_state_covers_needs_no_other_node(make_cluster: Make
     check_all(cluster, written)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_recover_works_despite_corruption_that_the_state_covers(make_cluster: MakeCluster) -> None:
     """A start would pass over this corruption, and so does `raftkv recover`: an operator who needs it has no other node that could help."""
     cluster = make_cluster(count=1)
@@ -242,7 +242,7 @@ def test_recover_works_despite_corruption_that_the_state_covers(make_cluster: Ma
     check_all(cluster, written)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_corruption_in_all_copies_makes_the_nodes_wait(cluster: Cluster) -> None:
     """No node serves or drops the entry, and all continue once one copy is restored."""
     written = fill(cluster, 200)
@@ -289,7 +289,7 @@ def test_a_majority_in_repair_waits_for_the_node_that_has_the_entry(cluster: Clu
     check_all(cluster, written)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_node_in_repair_exits_when_a_new_cluster_was_forced_without_it(cluster: Cluster) -> None:
     """A node that was thought to be lost comes back with corruption in its log. Nobody is left who would give it the entry."""
     written = fill(cluster, 50)
@@ -305,7 +305,7 @@ def test_a_node_in_repair_exits_when_a_new_cluster_was_forced_without_it(cluster
     assert "was recreated without it, in epoch 1" in cluster.log("n2")
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_corrupt_log_metadata_stops_the_node(cluster: Cluster) -> None:
     """Where not even what is lost can be told, the node refuses to start and names the file; the others serve on."""
     [follower, *_] = cluster.followers()
@@ -328,7 +328,7 @@ def flip_a_bit(path: Path, offset: int) -> None:
         file.write(bytes([byte ^ 1]))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_directory_of_another_node_is_refused(cluster: Cluster) -> None:
     """A node started on the data directory of another ends with exit code 1 and does not take its place."""
     mine, other = cluster.followers()

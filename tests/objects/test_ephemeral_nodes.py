@@ -37,7 +37,7 @@ def start(nodes: Nodes) -> None:
         assert [*pool.map(Node.start, nodes)] == nodes
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_rolling_restart_works(nodes: Nodes) -> None:
     """Each comes back with nothing, is given all by the others, and votes again when it has started: so the next one may go, twice round,
     and nothing that was acknowledged is lost. No operator has anything to do."""
@@ -52,7 +52,7 @@ def test_a_rolling_restart_works(nodes: Nodes) -> None:
         assert [one.membership for one in status.nodes] == ["voter"] * 3
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
     """Two nodes that come back empty do not pass themselves off as the majority that they were, and begin no cluster of their own while the
     third is there. Its program still reads what it has. When all have ended, they form a new cluster, which takes that back."""
@@ -78,7 +78,7 @@ def test_a_lost_majority_takes_the_state_with_it(nodes: Nodes) -> None:
     assert ReplicatedDict(nodes[0], "state").copy(consistent=True) == kept
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.exhaustive
 def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: None) -> None:
     """Two began it, three have joined, and the two come back with nothing at the same time: by their settings they could elect one of
@@ -103,7 +103,7 @@ def test_the_first_nodes_of_a_cluster_that_has_grown_find_it_again(own_logging: 
             node.close()
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_node_removed_while_down_reports_it(nodes: Nodes) -> None:
     gone, others = nodes[2], nodes[:2]
     gone.close()

@@ -32,7 +32,7 @@ def run(*words):
     return CliRunner().invoke(main, list(map(str, words)))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site):
     with site.node(), pytest.raises(Unavailable, match='Give n1 initial_cluster_state = "existing"'):
         site.node("n2", join=site.peers["n1"], standby=True, timeout=2).start()
@@ -53,7 +53,7 @@ def test_a_founder_that_others_can_join_listens_even_at_the_default_address(tmp_
     assert (founding.founder_wait_s(Node(tmp_path, **arguments)._settings) > 0) is listens
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_the_status_of_a_refused_node_names_the_setting(site):
     site.node().start()
     site.node("n2", join=site.peers["n1"], client=site.peers["n3"]).start(serving=False)
@@ -61,7 +61,7 @@ def test_the_status_of_a_refused_node_names_the_setting(site):
         eventually(lambda command=command: "initial_cluster_state" in run(command, "--server", site.peers["n3"]).output)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
     with site.node(grows=True) as founder:
         site.node("n2", join=site.peers["n1"], standby=True).start()
@@ -77,7 +77,7 @@ def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
     assert run(*check, "--cluster", f"n1={peer}", "--initial-cluster-state", "existing").exit_code == 0
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("state", ["new", "existing"])
 def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, state, monkeypatch):
     """It takes the old cluster's id instead of drawing one, even if it has got its first settings back."""
@@ -90,7 +90,7 @@ def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, state, monkeypatc
     eventually(lambda: read_identity(OsDisk(site.root / "n1")).cluster_id == cluster)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
     """It founds none either."""
     with site.node(cluster_name="production", grows=True):
@@ -100,7 +100,7 @@ def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypat
         site.node(data_dir=None).start()
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_stopped_founder_serves_again_only_when_the_operator_says_so(site):
     """Restarts by a supervisor do not let it serve in between, and its data stays."""
     founder = site.node().start()
@@ -114,7 +114,7 @@ def test_a_stopped_founder_serves_again_only_when_the_operator_says_so(site):
     assert founder.start().client.get("key") == b"value"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_stray_node_does_not_stop_a_founder_that_has_another_member(site):
     node = site.node().start()
     site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start()
@@ -122,7 +122,7 @@ def test_a_stray_node_does_not_stop_a_founder_that_has_another_member(site):
     assert serves(node), "a stray node has stopped a healthy cluster"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(site):
     with site.node() as node:
         node.client.set("key", "value")
@@ -133,7 +133,7 @@ def test_a_directory_that_ran_alone_refuses_other_members_and_keeps_its_data(sit
     assert site.node(join=site.peers["n1"]).start().client.get("key") == b"value"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_settings_may_name_other_members_once_there_has_been_one(site):
     with site.node() as node:
         site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start().close()

@@ -1,4 +1,4 @@
-"""Real nodes that meet in the wrong order, or without their data, keep the data and say what to do."""
+"""Nodes that meet in the wrong order, or without their data, keep the data and say what to do."""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -16,8 +16,6 @@ from raftkv.node.membership.join import JoinProtocol
 from raftkv.server.startup import founding
 from raftkv_cli.main import main
 from tests.objects.sites import eventually, serves, site_at
-
-pytestmark = pytest.mark.long
 
 
 @pytest.fixture
@@ -53,6 +51,7 @@ def wipe(site, *nodes):
         shutil.rmtree(site.root / node.name)
 
 
+@pytest.mark.simulated
 def test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised(site):
     founder = site.node().start()
     founder.client.set("key", "value")
@@ -69,6 +68,7 @@ def test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised(site):
     assert site.node("n2", join=site.peers["n1"]).start().client.get("key") == b"value"
 
 
+@pytest.mark.simulated
 def test_both_sides_of_a_second_cluster_report_what_each_holds(site):
     founder = site.node(grows=True).start()
     survivor = site.node("n3", join=site.peers["n1"], standby=True).start()
@@ -85,6 +85,7 @@ def test_both_sides_of_a_second_cluster_report_what_each_holds(site):
     assert "n1" in [event["peer"] for event in logs if event["event"] == "other_founding"]
 
 
+@pytest.mark.long
 def test_both_nodes_of_a_pair_report_the_wiped_one(site):
     with capture_logs() as logs:
         one, two = start_pair(site)
@@ -99,6 +100,7 @@ def test_both_nodes_of_a_pair_report_the_wiped_one(site):
         eventually(lambda: any(event["node"] == "n1" for event in logs if "raftkv recover" in event.get("reason", "")))
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("ephemeral", [False, True])
 def test_wiped_voters_name_the_standby_that_has_the_data(site, ephemeral):
     voters = start_pair(site, grows=True)
@@ -122,6 +124,7 @@ def test_wiped_voters_name_the_standby_that_has_the_data(site, ephemeral):
     eventually(lambda: serves(voters[0]))
 
 
+@pytest.mark.simulated
 def test_a_node_that_waits_to_be_admitted_advises_no_recovery(site, monkeypatch):
     site.node().start()
     monkeypatch.setattr(JoinProtocol, "on_announce", lambda protocol, sender, announce: None)
@@ -130,6 +133,7 @@ def test_a_node_that_waits_to_be_admitted_advises_no_recovery(site, monkeypatch)
     assert status(joining).waiting == ""
 
 
+@pytest.mark.simulated
 def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_found_once_it_has_ended(site):
     one, two = start_pair(site)
     eventually(lambda: serves(one))
@@ -148,6 +152,7 @@ def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_found_once_it_has_e
     eventually(lambda: serves(one))
 
 
+@pytest.mark.simulated
 def test_a_node_that_joins_listed_callers_does_not_join_a_reader(site, monkeypatch):
     founder = site.node().start()
     reader = start_reader(site, "n2")
@@ -161,6 +166,7 @@ def test_a_node_that_joins_listed_callers_does_not_join_a_reader(site, monkeypat
     eventually(lambda: serves(one))
 
 
+@pytest.mark.simulated
 def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, monkeypatch):
     founder = site.node().start()
     reader = start_reader(site, "n2")
@@ -174,6 +180,7 @@ def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, 
         assert serves(started.result())
 
 
+@pytest.mark.simulated
 def test_a_wiped_founder_does_not_wait_for_a_reader_that_never_got_any_data(site, monkeypatch):
     monkeypatch.setattr(founding, "listen_seconds", lambda settings: 2.0)
     one, two = start_pair(site)
@@ -189,6 +196,7 @@ def test_a_wiped_founder_does_not_wait_for_a_reader_that_never_got_any_data(site
     assert serves(site.node(listens=True, timeout=20).start())
 
 
+@pytest.mark.simulated
 def test_a_node_that_joins_a_cluster_without_a_leader_names_its_contact(site):
     site.node("n1", cluster={name: site.peers[name] for name in ("n1", "n2")}).start(serving=False)
     with capture_logs() as logged:

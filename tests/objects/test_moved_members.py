@@ -17,7 +17,7 @@ def advised_join(node):
     return "".join(re.findall(r'cluster has other addresses.*join="(.+)"', str(raised.value)))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_the_error_after_editing_all_addresses_names_a_cure_that_works(make_node):
     addresses = [f"{HOST}:{port}" for port in Ports.free(6).peer]
     old, new = dict(zip(NAMES, addresses[:3], strict=True)), dict(zip(NAMES, addresses[3:], strict=True))

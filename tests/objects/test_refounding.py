@@ -62,7 +62,7 @@ def readiness(node):
 @pytest.mark.parametrize(
     ("real_keys", "empty_settings"), [(1, {"compact_entries": 1}), (40, {})], ids=["snapshot", "longer real log"]
 )
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_rolling_restart_returns_to_the_real_cluster(site, real_keys, empty_settings):
     """The first real node refuses the second cluster and says why. Two real nodes serve the real data."""
     write_and_close(site, "real", real_keys)
@@ -80,7 +80,7 @@ def test_a_rolling_restart_returns_to_the_real_cluster(site, real_keys, empty_se
     eventually(lambda: "founded separately" in readiness(second[2]))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_snapshot_from_another_founding_sets_the_data_aside(site, monkeypatch):
     """The check in the handshake is turned off. The copy is a directory from which the real cluster runs again."""
     write_and_close(site, "real")
@@ -103,7 +103,7 @@ def test_a_snapshot_from_another_founding_sets_the_data_aside(site, monkeypatch)
     assert first.client.exists("real:0") == 1
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_two_unmounted_volumes_form_no_majority(site):
     """The empty nodes neither found a cluster nor elect the real one. The data returns with a second volume."""
     write_and_close(site, "real")
@@ -119,7 +119,7 @@ def test_two_unmounted_volumes_form_no_majority(site):
     assert (real.client.exists("real:0"), real.client.exists("empty:0")) == (1, 0)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_corrupt_log_is_not_repaired_from_another_founding(site):
     """That one has other entries with the same index and term. The real nodes then provide the right one."""
     nodes, directory = start_all(site, "real"), site.root / "real" / "n1"
@@ -173,7 +173,7 @@ def test_a_sole_member_of_an_existing_cluster_does_not_start_empty(site):
     assert serves(site.node(initial_cluster_state="existing").start())
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("state", ["new", "existing"])
 def test_empty_nodes_join_a_restored_node_with_their_usual_settings(site, state):
     """One of them starts before the restored node, and one after it."""
@@ -193,7 +193,7 @@ def test_empty_nodes_join_a_restored_node_with_their_usual_settings(site, state)
     eventually(lambda: replica_of(first).raft.configuration.voters == NAMES)
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("ephemeral", [False, True])
 def test_a_client_follows_only_ephemeral_nodes_into_a_new_cluster(site, ephemeral):
     """Durable nodes that come back empty have lost their data, so the client refuses them."""

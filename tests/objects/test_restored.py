@@ -21,7 +21,7 @@ def test_a_single_node_starts_from_a_copy(make_node, tmp_path):
         assert node.client.get("key") == b"kept"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(make_node):
     """The error names the missing voter and the code."""
     cluster = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(Ports.free(3).peer, 1)}
@@ -41,7 +41,7 @@ def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(ma
     assert member("n2", trust_copy=code).start().client.get("key") == b"kept"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("later_names", [("n2", "n3"), ("n4", "n5")], ids=["the same names", "new names"])
 def test_a_copy_from_when_the_ephemeral_voters_were_closed_catches_up(make_node, tmp_path, later_names):
     peers = dict(zip(("n1", "n2", "n3", "n4", "n5"), (f"{HOST}:{port}" for port in Ports.free(5).peer), strict=True))
@@ -83,7 +83,7 @@ def member(make_node, tmp_path, peers):
     return make
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_a_copy_polls_a_later_voter_that_it_does_not_know(member, peers):
     """That voter has no majority, and does not campaign while the copy listens, so only a poll reveals it."""
     with member("n1", "data", grows=True) as original:
@@ -101,7 +101,7 @@ def test_a_copy_of_a_sole_voter_that_may_have_grown_waits_until_it_is_trusted(me
     assert member("n1", "copy", initial_cluster_state="existing", trust_copy=code).start().client.get("key") == b"old"
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 def test_restored_raises_a_new_alarm_that_an_earlier_code_does_not_end(member):
     """A snapshot from the wait brings back the earlier alarm with its code."""
     codes = [None]

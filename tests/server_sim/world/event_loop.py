@@ -17,7 +17,8 @@ class Transport(asyncio.Transport):
     """Connects a protocol to an endpoint. Its send buffer never fills."""
 
     def __init__(self, loop, endpoint, protocol):
-        super().__init__({"sockname": endpoint.local, "peername": endpoint.remote, "socket": Socket(endpoint=endpoint)})
+        names = {"sockname": endpoint.local, "peername": endpoint.remote_name}
+        super().__init__({**names, "socket": Socket(endpoint=endpoint)})
         self._loop, self._endpoint, self._protocol, self._is_paused = loop, endpoint, protocol, False
         endpoint.on_change = self._read_soon
         loop.call_soon(protocol.connection_made, self)
@@ -133,6 +134,10 @@ class EventLoop(asyncio.BaseEventLoop):
 
     async def create_server(self, factory, host, port, **options):
         return Listener(self, factory, (host if isinstance(host, str) else host[0], port))
+
+    async def connect_accepted_socket(self, factory, connection):
+        protocol = factory()
+        return Transport(self, connection.fileno().endpoint, protocol), protocol
 
     async def create_connection(self, factory, host, port, **options):
         outcomes, is_done = [], asyncio.Event()

@@ -19,6 +19,8 @@ class Process:
 
     def __init__(self, name, machine):
         self.name, self.machine, self.is_alive = name, machine, True
+        self.answered = set()
+        """The peers that have told its node their term and log position. One direction of a link suffices for that."""
 
 
 class Fiber(greenlet.greenlet):

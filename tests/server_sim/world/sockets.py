@@ -17,9 +17,10 @@ class _Descriptor(int):
 class Socket:
     """A blocking client socket, or one that only tries a bind. With an `endpoint`, it is a transport's."""
 
+    __module__ = "socket"  # an embedded node hands requests off only for the standard library's sockets
     family, type = socket.AF_INET, socket.SOCK_STREAM
 
-    def __init__(self, *arguments, endpoint=None):
+    def __init__(self, *arguments, endpoint=None, **options):
         self._endpoint, self._local, self._timeout_s, self._waiters = endpoint, None, None, Waiters()
 
     def __enter__(self):
@@ -51,8 +52,12 @@ class Socket:
             dial.cancel()
         if isinstance(outcomes[0], OSError):
             raise outcomes[0]
-        self._endpoint = outcomes[0]
-        self._endpoint.on_change = self._waiters.wake
+        self.attach(outcomes[0])
+
+    def attach(self, endpoint):
+        """Become the blocking socket of `endpoint`."""
+        self._endpoint, endpoint.on_change = endpoint, self._waiters.wake
+        return self
 
     def send(self, data, flags=0):
         if self._endpoint.error:
@@ -64,13 +69,20 @@ class Socket:
 
     def recv(self, size):
         received = self._endpoint.received
-        self._wait_for(lambda: received or self._endpoint.error)
+        self._wait_for(lambda: received or self._endpoint.error or self._endpoint.is_closed)
         if not received:
-            raise self._endpoint.error
+            if self._endpoint.error:
+                raise self._endpoint.error
+            return b""
         packet = received.popleft()
         if packet == tcp.END or len(packet) > size:
             received.appendleft(packet[size:])
         return packet[:size]
+
+    def recv_into(self, buffer, size=0):
+        packet = self.recv(size or len(buffer))
+        buffer[: len(packet)] = packet
+        return len(packet)
 
     def _wait_for(self, probe):
         if not self._waiters.wait_for(probe, self._timeout_s):
@@ -82,6 +94,7 @@ class Socket:
     def close(self):
         if self._endpoint:
             self._endpoint.close()
+            self._waiters.wake()
 
     def settimeout(self, seconds):
         self._timeout_s = seconds
@@ -102,22 +115,27 @@ class Socket:
         return self._local
 
     def getpeername(self):
-        return self._endpoint.remote
+        return self._endpoint.remote_name
 
 
 class Poll:
-    """Reports at once which of its connections the other side has closed."""
+    """Reports at once which of its connections the other side has closed, or, if asked, has sent to."""
 
     def __init__(self):
-        self._descriptors = []
+        self._watched = []
 
-    def register(self, descriptor, events):
-        self._descriptors.append(descriptor)
+    def register(self, source, events):
+        self._watched.append((source.fileno() if isinstance(source, Socket) else source, events))
 
     def poll(self, timeout_ms):
         assert timeout_ms == 0, "a poll that waits is not simulated"
-        closed = [one for one in self._descriptors if one.endpoint.error or tcp.END in one.endpoint.received]
-        return [(one, select.POLLRDHUP) for one in closed]
+        return [(one, found) for one, events in self._watched if (found := events & _events_of(one.endpoint))]
+
+
+def _events_of(endpoint):
+    if endpoint.error or tcp.END in endpoint.received:
+        return select.POLLIN | select.POLLRDHUP
+    return select.POLLIN if endpoint.received else 0
 
 
 def _getaddrinfo(host, port, *arguments, **options):
@@ -125,7 +143,12 @@ def _getaddrinfo(host, port, *arguments, **options):
     return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port or 0)) for address in addresses]
 
 
+def _socketpair():
+    return tuple(Socket().attach(endpoint) for endpoint in tcp.pair(current_process()))
+
+
 def install():
+    socket.socketpair = _socketpair
     socket.socket = socket.fromfd = Socket
     socket.getaddrinfo = _getaddrinfo
     select.poll = Poll

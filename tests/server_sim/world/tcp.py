@@ -37,6 +37,8 @@ class Endpoint:
 
     def __init__(self, process, local, remote):
         self.process, self.local, self.remote = process, local, remote
+        self.remote_name = remote if remote[1] else ""
+        """What `getpeername` returns. The ends of a `pair` have no name."""
         self.other, self.error, self.is_closed = None, None, False
         self.is_gone = False
         """Whether its machine has forgotten it."""
@@ -144,6 +146,14 @@ class Dial:
             _dialed.setdefault((self._process, self._remote), []).append(near)
             accept(far)
             self._done(near)
+
+
+def pair(process):
+    """Return both ends of a connection within `process`."""
+    place = process.machine.address, 0
+    near, far = Endpoint(process, place, place), Endpoint(process, place, place)
+    near.other, far.other = far, near
+    return near, far
 
 
 def end_process(process, *, closes):
