@@ -6,7 +6,8 @@ later writes.
 
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Set, ValuesView
 from functools import cached_property
-from itertools import batched, chain
+from itertools import chain, islice
+from operator import length_hint
 from typing import Any, Final
 
 from raftkv.objects.base import BlockingObject, run_blocking
@@ -14,7 +15,7 @@ from raftkv.objects.dict_items import DictValues
 from raftkv.objects.dict_keys import keys_of, sought_field
 from raftkv.objects.dict_scan import Page, read_locally, read_whole
 
-_KEYS_PER_STEP: Final = 256
+_FIRST_STEP_KEYS: Final = 256
 
 
 class _Pairs:
@@ -107,15 +108,52 @@ class _View:
         return f"dict_{type(self).__name__.lower()}({self._current()})"
 
 
-def _in_steps(page: Page) -> Iterable[Iterable[bytes]]:
-    return [page] if len(page) <= _KEYS_PER_STEP else batched(page, _KEYS_PER_STEP, strict=False)
-
-
 def _keys_in(fields: Iterable[Any]) -> list[Any]:
     try:
         return list(map(bytes.decode, fields))
     except UnicodeDecodeError:
         return list(keys_of(fields).values())
+
+
+class _Steps(Iterator[Iterator[Any]]):
+    """Decodes the keys of `pages` in steps of growing size, because a loop may end early.
+
+    Threads and signal handlers may share it. It returns the same step until that is used up, so a caller that drops a
+    step loses no key. If two decode the same step, only one result is used.
+    """
+
+    def __init__(self, pages: Iterable[Page]) -> None:
+        self._pages = pages
+        self._steps: dict[int, tuple[Iterator[Any], int | None]] = {}
+        """By the position of its first key, each step and the position of the next."""
+
+    def __next__(self) -> Iterator[Any]:
+        start: int | None = 0
+        while start is not None:
+            keys, start = self._steps.get(start) or self._steps.setdefault(start, self._decode(start))
+            if length_hint(keys):
+                return keys
+        raise StopIteration
+
+    def _decode(self, start: int) -> tuple[Iterator[Any], int | None]:
+        """The first step stays within the first page, which may be the only one that has been read."""
+        end = 4 * start + _FIRST_STEP_KEYS if start else min(len(next(iter(self._pages), ())) or 1, _FIRST_STEP_KEYS)
+        keys = _keys_in([*islice(chain.from_iterable(self._pages), start, end)])
+        return iter(keys), end if start + len(keys) == end else None
+
+
+class _UnreadKeys(Iterator[Any]):
+    """The keys of `steps`, which may have to wait for the store. Unlike a `chain`, it does not end at an exception."""
+
+    def __init__(self, steps: _Steps) -> None:
+        self._steps = steps
+        self._keys: Iterator[Any] = iter(())
+
+    def __next__(self) -> Any:
+        while True:
+            for key in self._keys:
+                return key
+            self._keys = next(self._steps)
 
 
 class Keys(_View, KeysView[Any]):
@@ -125,8 +163,12 @@ class Keys(_View, KeysView[Any]):
         return [_keys_in(page) for page in self._pages]
 
     def __iter__(self) -> Iterator[Any]:
-        """Decode the keys in steps, because a loop may end early."""
-        return chain.from_iterable(map(_keys_in, chain.from_iterable(map(_in_steps, self._unread))))
+        pages = self._unread
+        if not isinstance(pages, list):
+            return _UnreadKeys(_Steps(pages))
+        if len(pages) == 1 and len(pages[0]) <= _FIRST_STEP_KEYS:
+            return iter(_keys_in(pages[0]))
+        return chain.from_iterable(_Steps(pages))
 
     def __contains__(self, key: object) -> bool:
         return sought_field(key) in (self._fields or ())

@@ -2,11 +2,13 @@
 
 import os
 import threading
+from itertools import islice
 
 import pytest
 
 from raftkv import ReplicatedDict, Unavailable
 from raftkv.errors import StateDamaged
+from raftkv.objects import dict_views
 from raftkv.server import local_reads, paused_scans
 from tests.objects.driven_node import DrivenNode
 
@@ -53,6 +55,41 @@ def test_a_loop_and_a_view_show_the_moment_at_which_they_began(monkeypatch):
     assert sorted([first, *loop]) == sorted(KEYS)
     node.write("DEL d")
     assert (len(view), "k1" in view, {*view}, {*view}, [*iter(node.items)]) == (len(KEYS), True, KEYS, KEYS, [])
+
+
+@pytest.mark.parametrize("earlier_loops", [0, 2], ids=["unread", "kept"])
+@pytest.mark.parametrize("taken", [1, len(KEYS)])
+def test_threads_that_share_a_loop_get_each_key_once(monkeypatch, earlier_loops, taken):
+    """While one thread decodes the second step, another takes a key, or reaches the end."""
+    node, _ = large_node(monkeypatch)
+    for _ in range(earlier_loops):
+        [*iter(node.items)]
+    loop, decode, got = iter(node.items), dict_views._keys_in, []
+
+    def overtaken(fields):
+        monkeypatch.setattr(dict_views, "_keys_in", decode)
+        other = threading.Thread(target=lambda: got.extend(islice(loop, taken)))
+        other.start()
+        other.join()
+        return decode(fields)
+
+    first = next(loop)
+    monkeypatch.setattr(dict_views, "_keys_in", overtaken)
+    assert sorted([first, *loop, *got]) == sorted(KEYS)
+    assert got
+
+
+def test_a_loop_goes_on_after_an_interrupted_wait(monkeypatch):
+    def interrupt(scan, wait):
+        raise KeyboardInterrupt
+
+    node, _ = large_node(monkeypatch)
+    loop, got = iter(node.items), []
+    with monkeypatch.context() as patch:
+        patch.setattr(paused_scans.PausedScan, "finish", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            got.extend(loop)
+    assert sorted([*got, *loop]) == sorted(KEYS)
 
 
 def test_keys_that_were_read_whole_twice_are_kept(monkeypatch):
