@@ -24,10 +24,24 @@ FLAGS = {"dark": True, "brief": 1}
 TTL_MS = 100_000
 
 
+class Tally(raftkv.Machine):
+    total: int = 0
+
+    @raftkv.command
+    def add(self) -> None:
+        self.total += 1
+
+    @raftkv.query
+    def get(self) -> int:
+        return self.total
+
+
 def write_stopped_node(directory):
     with node_at(directory, name="n3", password="a password", secret=b"sixteen letters or more") as node:
         ReplicatedDict(node, "flags").update(FLAGS)
         node.client.execute("HPEXPIRE", "flags", TTL_MS, "FIELDS", 1, "brief")
+        with Tally.replicated(node, "tally") as tally:
+            tally.add()
     return directory
 
 
@@ -84,6 +98,16 @@ def test_every_way_of_writing_is_refused(reader):
             with pytest.raises(raftkv.InvalidRequest):
                 write()
     assert flags.copy(consistent=True) == FLAGS
+
+
+@pytest.mark.parametrize(("name", "total"), [("tally", 1), ("unknown", 0)])
+def test_a_machine_answers_queries_and_refuses_commands(reader, name, total):
+    with raftkv.connect(reader.url) as other:
+        for source in (reader, other):
+            with Tally.replicated(source, name) as tally:
+                with pytest.raises(raftkv.InvalidRequest, match="read-only"):
+                    tally.add()
+                assert tally.get() == total
 
 
 def test_the_only_writes_that_pass_are_checked_inside_or_change_no_data():

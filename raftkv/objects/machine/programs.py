@@ -18,7 +18,7 @@ import msgspec
 
 from raftkv.client import Client
 from raftkv.client.source import Resolver
-from raftkv.errors import Corrupt, RaftkvError
+from raftkv.errors import Corrupt, RaftkvError, ReplyError
 from raftkv.objects.machine.journal import mark_as_upkeep
 
 Versions = dict[str, list[int]]
@@ -50,6 +50,8 @@ class Registration:
         self._peers = _registered.setdefault((self._key, self._field), [])
         self._closed = threading.Event()
         self._published = False
+        self.is_read_only = False
+        """Whether `start` has found that the node is read-only."""
 
     def _client(self, timeout_s: float) -> Any:
         return self._where.client().in_bytes().writing("quorum").reading("linearizable").within(timeout_s)
@@ -57,8 +59,14 @@ class Registration:
     def start(self, timeout_s: float, is_following: Callable[[], bool]) -> None:
         """Register, and stay registered while `is_following`. A client that may only read follows unregistered."""
         self._peers.append(self)
-        with suppress(*(() if self._node else (RaftkvError,))):
+        try:
             self._publish(timeout_s)
+        except RaftkvError as error:
+            self.is_read_only = isinstance(error, ReplyError) and error.code == "READONLY"
+            if self.is_read_only:
+                return
+            if self._node:
+                raise
         threading.Thread(target=self._keep_renewing, args=(is_following,), name=self._key, daemon=True).start()
 
     def _keep_renewing(self, is_following: Callable[[], bool]) -> None:
