@@ -173,7 +173,7 @@ class IndexOperations[Value]:
 
     async def _lock(self, held: AsyncExitStack) -> None:
         """Wait for the other queries, for as long as they make progress: a scan may outlast any timeout."""
-        lock = key_locks.task_lock if isinstance(self, AsyncOperations) else key_locks.thread_lock
+        lock = key_locks.broadcast_lock if isinstance(self, AsyncOperations) else key_locks.thread_lock
         while True:
             steps, seconds = self._steps, self._owner._seconds()
             try:

@@ -48,5 +48,30 @@ async def task_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
         lock.release()
 
 
+class _Released(asyncio.Event):
+    is_held = False
+
+
+@asynccontextmanager
+async def broadcast_lock(name: Hashable, timeout_s: float) -> AsyncIterator[None]:
+    """Like `task_lock`, but a release wakes all waiters. Those that do not suspend pass in one loop iteration."""
+    with _creating():
+        lock = _locks().setdefault((name, asyncio.get_running_loop()), _Released())
+    if lock.is_held:
+        try:
+            async with asyncio.timeout(timeout_s):
+                while lock.is_held:
+                    await lock.wait()
+        except TimeoutError:
+            raise _busy(timeout_s) from None
+    lock.is_held = True
+    lock.clear()
+    try:
+        yield
+    finally:
+        lock.is_held = False
+        lock.set()
+
+
 def _busy(timeout_s: float) -> Busy:
     return Busy(f"other callers in this process were modifying the key for {timeout_s:g} s; the call did not happen")

@@ -16,7 +16,7 @@ import raftkv
 from raftkv import ReplicatedDict, aio
 from raftkv.client import channel
 from raftkv.errors import InvalidArguments, InvalidRequest
-from raftkv.objects import dict_index
+from raftkv.objects import dict_index, key_locks
 from tests.objects.conftest import DEADLINE_SECONDS
 from tests.scale import scaled
 from tests.waiting import wait_until
@@ -342,3 +342,25 @@ def test_an_asyncio_query_lets_other_tasks_run_and_survives_cancellation(node, i
         assert (len(await index.find(1)), len(seen)) == (600, 100)
 
     asyncio.run(main())
+
+
+def test_asyncio_queries_that_waited_for_one_catch_up_go_on_together():
+    """So their reads travel in one write to the socket."""
+    passed = []
+
+    async def query(number):
+        async with key_locks.broadcast_lock("index", 3600):
+            passed.append(number)
+
+    async def program():
+        async with key_locks.broadcast_lock("index", 3600):
+            waiting = asyncio.gather(*map(query, range(5)))
+            with pytest.raises(raftkv.Busy):
+                async with key_locks.broadcast_lock("index", 0):
+                    pytest.fail("two hold the lock")
+            assert passed == []
+        await asyncio.sleep(0)
+        assert passed == [*range(5)]
+        await waiting
+
+    asyncio.run(program())
