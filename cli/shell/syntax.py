@@ -312,7 +312,7 @@ RAFTKV.LOCK.OBSERVE name cursor token timeout_ms
 RAFTKV.TASK.ENQUEUE id queue name arguments [PRIORITY n] [RETRIES n] [BACKOFF ms] [TIMEOUT ms] [KEEP ms] \
 [DELAY ms | AT unix_ms | AFTER ids [EVENIFFAILED]] [CRON schedule [MISSED]] \
 [LIMIT n [KEY key] [SCOPE queue] [PER ms] [ADJUSTABLE]]
-RAFTKV.TASK.LIMITS scope name limit per_ms [name limit per_ms ...]
+RAFTKV.TASK.LIMITS lease scope name limit per_ms [name limit per_ms ...]
 RAFTKV.TASK.SHOW id
 RAFTKV.TASK.WAIT id number timeout_ms
 RAFTKV.TASK.LIST [AFTER id] [COUNT n] [STATE state] [QUEUE queue] [NAME name]

@@ -19,6 +19,7 @@ class Pool(Slots[Child]):
     """
 
     unit = "processes"
+    fate = "killed"
 
     def __init__(self, path: str, size: int, max_tasks: int | None, max_memory_bytes: int | None) -> None:
         super().__init__(size)

@@ -68,6 +68,8 @@ class Slots[Kind: Slot]:
 
     unit: str
     """What the slots are, for the log."""
+    fate: str
+    """What `kill` does to an attempt, for its error."""
 
     def __init__(self, size: int) -> None:
         self._size = size

@@ -79,6 +79,7 @@ class ThreadPool(Slots[ThreadSlot]):
     """`size` threads for the tasks of `app`. They see the context of the pool's creator, and that of the start hooks."""
 
     unit = "threads"
+    fate = "abandoned"
 
     def __init__(
         self, app: TasksOperations, size: int, loop: asyncio.AbstractEventLoop, wake: Callable[[], None]

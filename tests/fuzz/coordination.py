@@ -92,8 +92,8 @@ def seeds():
             b"TASK.CANCEL a\n\nTASK.RETRY a\nTASK.RETRY b\n\nTASK.DELETE a queued\n\nTASK.DELETE b failed\n\n"
         ),
         (
-            b"LEASE.GRANT 900\nTASK.ENQUEUE a q f x LIMIT 2 PER 400 ADJUSTABLE\nTASK.CLAIM 1 1 1 q f\nTASK.LIMITS q f 1 900\n"
-            b'TASK.ENQUEUE b q f x AFTER ["a"] READER default LIMIT 1 ADJUSTABLE\n\nTASK.LIMITS q f 0 0 g 3 5\n'
+            b"LEASE.GRANT 900\nTASK.ENQUEUE a q f x LIMIT 2 PER 400 ADJUSTABLE\nTASK.CLAIM 1 1 1 q f\nTASK.LIMITS 1 q f 1 900\n"
+            b'TASK.ENQUEUE b q f x AFTER ["a"] READER default LIMIT 1 ADJUSTABLE\n\nTASK.LIMITS 1 q f 0 0 g 3 5\n'
         ),
     ]
 

@@ -164,6 +164,8 @@ def test_a_stopped_attempt_commits_nothing_and_frees_its_slot_and_kept_lock(
     never.set()
     assert ended.wait(DEADLINE_SECONDS)
     assert (handle.info().state, cluster.client.get(tasks.queue)) == (state, None)
+    if cause == "timeout":
+        assert handle.info().error == "TimeoutError: the attempt was abandoned after its timeout of 0.3 s"
 
 
 @long
@@ -235,6 +237,20 @@ def test_a_worker_whose_node_stops_raises_at_the_end_of_its_block(monkeypatch):
     with raftkv.Node(None, client=None) as node, pytest.raises(raftkv.Unavailable), raftkv.Tasks(node).worker():  # noqa: PT012
         node.close()
         assert failed.wait(DEADLINE_SECONDS)
+
+
+def test_a_worker_of_an_older_release_loosens_no_limit(cluster, tasks):
+    call = tasks.task(name="call", limit=1, per=3600)(lambda: None)
+    calls = [call.enqueue() for _ in range(3)]
+    with tasks.worker():
+        calls[0].result(DEADLINE_SECONDS)
+        for options in ({}, {"limit": 5, "per": 1}):
+            older = raftkv.Tasks(cluster.client, queue=tasks.queue)
+            older.task(name="call", **options)(lambda: None)
+            later = older.task(name="later")(lambda: None)
+            with older.worker():
+                later.enqueue().result(DEADLINE_SECONDS)
+    assert [each.info().state for each in calls] == ["done", "queued", "queued"]
 
 
 def test_entering_refuses_what_cannot_work(tasks):

@@ -448,7 +448,7 @@ def test_a_wrong_call_is_refused(cluster, tasks):
 
 
 @long
-@pytest.mark.parametrize(("new", "expected"), [({"limit": 1, "per": 60}, 1), ({"limit": 4, "per": 60}, 4), ({}, 5)])
+@pytest.mark.parametrize(("new", "expected"), [({"limit": 1, "per": 60}, 1), ({"limit": 4, "per": 60}, 4), ({}, 2)])
 def test_the_workers_limit_holds_for_waiting_calls_that_have_none_of_their_own(cluster, tasks, new, expected):
     old = tasks.task(name="call", limit=2, per=3600)(lambda: None)
     cluster.run_tasks(tasks)

@@ -11,8 +11,9 @@
         PER ms                    with LIMIT: count the attempts that were claimed in this period instead
         ADJUSTABLE                with LIMIT: the limit and the period that are declared for its name replace its own
         READER user               with AFTER: NOPERM unless that user may read the parents' queues; the node adds it
-    RAFTKV.TASK.LIMITS scope name limit per_ms [name limit per_ms ...]
-        declares limits; 0 is none. Replies 1 if it must be repeated to reach all waiting tasks, else 0
+    RAFTKV.TASK.LIMITS lease scope name limit per_ms [name limit per_ms ...]
+        requests limits while the lease lasts, and declares the strictest that are requested; 0 requests none.
+        Replies 1 if it must be repeated to reach all waiting tasks, else 0
 """
 
 from collections.abc import Sequence
@@ -24,7 +25,8 @@ from raftkv.kv.acl import users
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.command import Write
 from raftkv.kv.commands.declaration import COORDINATION, Family
-from raftkv.kv.commands.local_wait import bounded, number, options
+from raftkv.kv.commands.leases import lease_id
+from raftkv.kv.commands.local_wait import Natural, bounded, number, options
 from raftkv.kv.commands.tasks import TASK_STEPS, Payload, parse_name
 from raftkv.kv.coordination import task_limits, task_records, tasks
 from raftkv.kv.coordination.task_dependencies import MAX_PARENTS
@@ -132,13 +134,14 @@ class DeclareLimits(Write, frozen=True, array_like=True, gc=False, tag=913):
     since_version: ClassVar[int] = 10
     grows = False
 
+    lease: Natural
     scope: Name
     limits: tuple[tuple[Name, Annotated[int, Meta(ge=0, le=task_limits.MAX_LIMIT)], Duration], ...]
 
     def apply(self, changes: Changes) -> Reply:
         changes.budget.step(ROW_STEPS * len(self.limits))
         limits = {name: task_limits.Declared(most, per_ms) for name, most, per_ms in self.limits}
-        return int(tasks.declare_limits(changes, self.scope, limits))
+        return int(tasks.declare_limits(changes, self.lease, self.scope, limits))
 
     def named_keys(self, access: int) -> list[Keys]:
         return [Keys(self.scope, access)]
@@ -259,7 +262,7 @@ FAMILY.declare(
 
 
 def _parse_limits(args: Sequence[bytes]) -> DeclareLimits:
-    if len(args) % 3 != 2:
+    if len(args) % 3:
         fail("each declaration is a task name, a limit and a period")
     limits = (
         (
@@ -267,11 +270,11 @@ def _parse_limits(args: Sequence[bytes]) -> DeclareLimits:
             number(most, "the limit", 0, task_limits.MAX_LIMIT),
             number(per_ms, "the period", 0, task_records.MAX_DURATION_MS),
         )
-        for name, most, per_ms in zip(args[2::3], args[3::3], args[4::3], strict=True)
+        for name, most, per_ms in zip(args[3::3], args[4::3], args[5::3], strict=True)
     )
-    return DeclareLimits(parse_name(args[1], "the scope"), tuple(limits))
+    return DeclareLimits(lease_id(args[1]), parse_name(args[2], "the scope"), tuple(limits))
 
 
 FAMILY.declare(
-    "raftkv.task.limits", -5, "write", _parse_limits, "Set the limits of adjustable tasks", key_flags="RW update"
+    "raftkv.task.limits", -6, "write", _parse_limits, "Set the limits of adjustable tasks", key_flags="RW update"
 )

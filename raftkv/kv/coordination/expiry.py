@@ -27,6 +27,7 @@ _ATTACHMENTS: Final[dict[bytes, Callable[[Changes, Sequence[bytes]], None]]] = {
     registry.ATTACHMENT: registry.lease_ended,
     locks.ATTACHMENT: locks.lease_ended,
     tasks.ATTACHMENT: tasks.lease_ended,
+    task_limits.ATTACHMENT: task_limits.lease_ended,
     task_profiles.ATTACHMENT: task_profiles.lease_ended,
     task_profiles.DATABASE_ATTACHMENT: task_profiles.database_ended,
 }

@@ -8,28 +8,33 @@ may count in that scope.
 From machine version 9, a task that is only queued gives up its slot to one of a higher rank. A task with a period
 leaves its slot taken for that long after each claim, whenever the attempt ends, unless it was never started.
 
-From machine version 10, workers *declare* the limit of each task name. An *adjustable* task takes that limit in place of
-its own whenever it asks for a slot, and its *starts* are recorded, so that a new period applies to their slots too.
+From machine version 10, each worker *requests* a limit for a task name, for as long as its lease lasts. Every declaration
+of that name, also one without a limit, sets the *declared* limit to the lowest limit and the longest period that are
+requested then. An *adjustable* task takes the declared limit, if there is one, in place of its own whenever it asks for a
+slot. Its *starts* are recorded, so that a new period applies to their slots too.
 
 Each namespace has its own slots. A task of the shared namespace may belong to any database, so it counts in all of them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
 
-from raftkv.kv.coordination import task_lanes, task_namespaces, timers
-from raftkv.kv.coordination.rows import Table, u64
+from raftkv.kv.coordination import leases, task_lanes, task_namespaces, timers
+from raftkv.kv.coordination.rows import Table, prefix_end, u64
 from raftkv.kv.coordination.task_namespaces import SHARED, Namespace, rows_of, with_code
 from raftkv.kv.coordination.timers import Clock
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 
 MAX_LIMIT: Final = 1_000
 """It also bounds how many waiting tasks one change admits. A machine rule."""
 
 TIMER: Final = b"s"
 """It frees a slot. Its name is the namespace, the attempt's fence, the scope after its length, and the key."""
+
+ATTACHMENT: Final = b"s"
+"""A request. Its name is its row, which ends with the limit, the period and the lease."""
 
 _LAST_POSITION: Final = 1 << 63
 
@@ -44,11 +49,10 @@ class Limit(Struct, array_like=True, gc=False):
 
 
 class Declared(Struct, array_like=True, gc=False):
-    """The limit of a task name. If a worker has lifted it, it concerns only the tasks up to the number `until`."""
+    """The limit of a task name."""
 
     most: int
     per_ms: int
-    until: int | None = None
 
 
 class _Start(Struct, array_like=True, gc=False):
@@ -80,22 +84,43 @@ def _starts_of(namespace: Namespace, limit: Limit) -> bytes:
     return namespace.slots + b"\0s" + task_lanes.lane_of(limit.scope, limit.key)
 
 
-def declare(changes: Changes, namespace: Namespace, scope: bytes, name: bytes, limit: Declared, number: int) -> bool:
-    """Record the limit of a task name, and return whether it has changed. `number` is the last that a task has drawn.
-
-    A limit of 0 lifts a declared one. Otherwise it means nothing, because only the producers may know the limit.
-    """
-    old = _DECLARED.get(changes, row := _declared_row(namespace, scope, name))
-    if limit == old or not (limit.most or (old and old.until is None)):
+def declare(changes: Changes, namespace: Namespace, lease_id: int, scope: bytes, name: bytes, limit: Declared) -> bool:
+    """Have a lease request `limit`, unless that is 0. Return whether the declared limit of the name has changed."""
+    requests = namespace.slots + b"\0r" + task_lanes.lane_of(scope, name)
+    own = requests + u64(limit.most) + u64(limit.per_ms) + u64(lease_id)
+    if limit.most and changes.row(own) is None:
+        leases.attach(changes, lease_id, ATTACHMENT, own)
+        changes.put_ordered(own, b"")
+    strictest, row = _strictest(changes, requests), _declared_row(namespace, scope, name)
+    if strictest == _DECLARED.get(changes, row):
         return False
-    _DECLARED.put(changes, row, limit if limit.most else Declared(MAX_LIMIT, 0, number))
+    _DECLARED.put(changes, row, strictest)
     return True
 
 
-def declared(keys: Keyspace, namespace: Namespace, scope: bytes, name: bytes, number: int) -> Declared | None:
-    """The limit that is declared for the task or attempt with this name and number."""
-    found = _DECLARED.get(keys, _declared_row(namespace, scope, name))
-    return found if found and (found.until is None or number <= found.until) else None
+def _strictest(changes: Changes, requests: bytes) -> Declared | None:
+    """Combine the rows under `requests`. Of the many leases that request the same, only one is read."""
+    found, start = [], b""
+    while (request := next(rows_of(changes, requests, start), None)) is not None:
+        changes.budget.step(ROW_STEPS)
+        end, _ = request
+        if leases.find(changes, int.from_bytes(end[16:])) is None:  # it has expired, but is not removed yet
+            start = end + b"\0"
+        else:
+            found.append(Declared(int.from_bytes(end[:8]), int.from_bytes(end[8:16])))
+            start = prefix_end(end[:16])
+    return Declared(min(each.most for each in found), max(each.per_ms for each in found)) if found else None
+
+
+def lease_ended(changes: Changes, requests: Sequence[bytes]) -> None:
+    """Remove the requests of a lease. The declared limits stay until the next declaration."""
+    for row in requests:
+        changes.put_ordered(row, None)
+
+
+def declared(keys: Keyspace, namespace: Namespace, scope: bytes, name: bytes) -> Declared | None:
+    """The limit that is declared for a task name."""
+    return _DECLARED.get(keys, _declared_row(namespace, scope, name))
 
 
 def in_use(keys: Keyspace, namespace: Namespace, scope: bytes, start: bytes) -> Iterator[tuple[bytes, Limit]]:
@@ -136,7 +161,7 @@ def apply_periods(changes: Changes, namespace: Namespace, limit: Limit) -> None:
     """Have the slot of each recorded start last for the declared period, counted from its claim."""
     for end, row in list(rows_of(changes, prefix := _starts_of(namespace, limit))):
         start, fence = _STARTS.decode(row), int.from_bytes(end)
-        if (current := declared(changes, namespace, limit.scope, start.name, fence)) is None:
+        if (current := declared(changes, namespace, limit.scope, start.name)) is None:
             continue
         due_ms, timer = start.claimed_ms + current.per_ms, _timer_name(namespace, limit, fence)
         if due_ms <= changes.clock_ms:

@@ -63,7 +63,7 @@ class Task(Struct, array_like=True, gc=False):
         even_if_failed: whether it runs after a parent that failed or was cancelled.
         waiting_for: the number of its pending edges.
         children: the number of edges that lead from it.
-        is_adjustable: whether it obeys the limit that workers declare for its name; see `task_limits`.
+        own_limit: if it is adjustable, the limit and the period with which it was enqueued; see `task_limits`.
     """
 
     options: Options
@@ -86,7 +86,7 @@ class Task(Struct, array_like=True, gc=False):
     even_if_failed: bool = False
     waiting_for: int = 0
     children: int = 0
-    is_adjustable: bool = False
+    own_limit: tuple[int, int] | None = None
 
     @property
     def namespace(self) -> Namespace:
@@ -121,5 +121,5 @@ def store(changes: Changes, task_id: bytes, task: Task) -> None:
     """Write the record. Until it is a parent, a shared task has only the fields of machine version 3, or without a limit
     those of version 2. Any other has those of version 9, unless it is adjustable."""
     is_old = task.database is None and not task.children
-    fields = structs.astuple(task)[: (13 if task.limit else 12) if is_old else 21 if task.is_adjustable else 20]
+    fields = structs.astuple(task)[: (13 if task.limit else 12) if is_old else 21 if task.own_limit else 20]
     changes.put_ordered(task.namespace.tasks + task_id, msgpack.encode(fields))

@@ -236,13 +236,12 @@ def _admit_in(changes: Changes, namespace: Namespace, limit: Limit) -> bool:
 
 
 def _adjust(keys: Keyspace, task: Task) -> bool:
-    """Give a queued task the declared limit, and return whether there is one for it."""
-    if not (task.is_adjustable and task.limit):
+    """Give a queued task the declared limit, or its own if there is none. Return whether it is adjustable."""
+    if not (task.own_limit and task.limit):
         return False
-    current = task_limits.declared(keys, task.namespace, task.limit.scope, task.options.name, task.number)
-    if current is not None:
-        task.limit.most, task.per_ms = current.most, current.per_ms
-    return current is not None
+    current = task_limits.declared(keys, task.namespace, task.limit.scope, task.options.name)
+    task.limit.most, task.per_ms = (current.most, current.per_ms) if current else task.own_limit
+    return True
 
 
 def _make_room(changes: Changes, namespace: Namespace, limit: Limit, rank: int) -> bool:
@@ -264,13 +263,14 @@ def _give_up_slot(changes: Changes, task_id: bytes, holder: Task) -> None:
     store(changes, task_id, holder)
 
 
-def declare_limits(changes: Changes, scope: bytes, limits: Mapping[bytes, Declared]) -> bool:
-    """Record the limits of task names, and deal out the slots of `scope` again if one has changed.
+def declare_limits(changes: Changes, lease_id: int, scope: bytes, limits: Mapping[bytes, Declared]) -> bool:
+    """Record the limits that a lease requests, and deal out the slots of `scope` again if one has changed.
 
     Returns whether keys remain. The next declaration continues with those, whoever makes it.
     """
-    namespace, number = task_namespaces.selected(changes), position(changes)
-    changed = [task_limits.declare(changes, namespace, scope, name, each, number) for name, each in limits.items()]
+    leases.require(changes, lease_id)
+    namespace = task_namespaces.selected(changes)
+    changed = [task_limits.declare(changes, namespace, lease_id, scope, name, each) for name, each in limits.items()]
     cursor, handled = namespace.slots + b"\0c" + scope, 0
     if (start := b"" if any(changed) else changes.row(cursor)) is None:
         return False
@@ -374,7 +374,8 @@ def enqueue(changes: Changes, task_id: bytes, options: Options, payload: bytes, 
     changes.put_row(namespace.arguments + task_id, payload)
     task = Task(options, increment(changes, _NUMBERS), changes.clock_ms, database=namespace.database)
     task.limit, task.per_ms, task.even_if_failed = conditions.limit, conditions.per_ms, conditions.even_if_failed
-    task.is_adjustable = conditions.is_adjustable
+    if conditions.is_adjustable and task.limit:
+        task.own_limit = task.limit.most, task.per_ms
     if conditions.after:
         task_dependencies.link(changes, task_id, task, conditions.after)
         _decide(changes, task_id, task)
@@ -437,7 +438,7 @@ def claim(changes: Changes, lease_id: int, lanes: Sequence[bytes], count: int) -
             changes.put_row(suspects, b"")
         if task.limit and task.per_ms:
             task_limits.take_for(changes, namespace, task.limit, task.per_ms, task.place)
-            if task.is_adjustable:
+            if task.own_limit:
                 task_limits.record_start(changes, namespace, task.limit, task.per_ms, task.place, task.options.name)
         _enter(changes, task_id, task, State.RUNNING)
         payload = arguments(changes, task_id, task)

@@ -14,7 +14,8 @@ those when they learn them, which is before they can use them.
 - From machine version 9, a task belongs to its database. Earlier ones are seen by all.
 - No more limited tasks of a database run than their limit, which is the same for all of them.
 - No more tasks with a period are claimed within it than their limit, apart from those that are returned unstarted.
-  They too share one limit in each database. The adjustable ones share the limit that was last declared.
+  They too share one limit in each database. The adjustable ones share the lowest limit that a live lease had
+  requested at the last declaration.
 - A task is refused if its reader may not read a parent.
 - A task is claimed only after its parents have finished, and never if one is unknown, or has failed and it minds that.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
@@ -195,6 +196,8 @@ class CoordinationModel:
         self._last_claims: dict[int, tuple[int, int, int]] = {}
         """By lease, the index and the time of its last claim, and the limit that was declared then."""
         self._declared_limit = 0
+        self._requested_limits: dict[int, int] = {}
+        """By lease."""
         self._starts_ms: dict[tuple[int | None, bool], dict[int, int]] = {}
         """By database, adjustability and fence, when the tasks with a period were claimed."""
         self._expected: dict[tuple[bytes, int], _Expected] = {}
@@ -266,9 +269,8 @@ class CoordinationModel:
                 return _Expected("fair locks", int(self._end_request(self.requests[token])))
             case DeclareSchedules():
                 return _Expected("schedules", self._declare({each.schedule for each in command.declarations}))
-            case DeclareLimits(limits=[(_, most, _)]):
-                self._declared_limit = most
-                return _Expected("task rate", 0)
+            case DeclareLimits(lease=lease_id, limits=[(_, most, _)]):
+                return _Expected("task rate", self._declare_limit(lease_id, most))
             case EnqueueCheckedTask(reader=b"nobody") if any((each, database) in self.tasks for each in command.after):
                 return _Expected("task parents", "NOPERM")
             case EnqueueTask(schedule=bytes(name)) if not self._fire(name, command):
@@ -293,6 +295,14 @@ class CoordinationModel:
             case Transaction():
                 return self._guarded(command.members(), others)
         raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
+
+    def _declare_limit(self, lease_id: int, most: int) -> int | str:
+        if lease_id not in self.leases:
+            return "NOLEASE"
+        self._requested_limits[lease_id] = most
+        requested = (self._requested_limits.get(each) for each in self.leases)
+        self._declared_limit = min(filter(None, requested), default=0)
+        return 0
 
     def _enqueue(self, command: EnqueueTask, database: int) -> int:
         if (command.id, None) in self.tasks:

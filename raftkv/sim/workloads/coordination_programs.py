@@ -333,7 +333,9 @@ class Programs:
         """Raise and lower the limit of the planner's adjustable tasks, as the workers of different releases do."""
         session = self._session(TASK_DATABASES[-1])
         while True:
-            yield from session.write(_words(f"RAFTKV.TASK.LIMITS queue count {self._rng.choice((1, 1, 3))} 900"))
+            lease = yield from session.write(_words(f"RAFTKV.LEASE.GRANT {self._rng.choice(_TTLS_MS)}"))
+            most = self._rng.choice((0, 1, 1, 3, 3))
+            yield from session.write(_words(f"RAFTKV.TASK.LIMITS {lease} queue count {most} 900"))
             yield 20 * self._think()
 
     def scheduler(self, spawn: Spawn) -> Program[None]:

@@ -145,7 +145,7 @@ def with_backlog(options, count=6):
 def test_a_declared_limit_holds_for_the_tasks_that_wait(limit, per_ms):
     """Also for those that have a slot already. They keep their order."""
     driver = with_backlog("LIMIT 3 PER 1000")
-    assert driver.run(f"RAFTKV.TASK.LIMITS q f {limit} {per_ms}") == 0
+    assert driver.run(f"RAFTKV.TASK.LIMITS 1 q f {limit} {per_ms}") == 0
     assert [*claim(driver)] == [f"t{number}" for number in range(limit)]
     serve(driver, 1000)
     assert len(claim(driver)) == (1 if per_ms else 0)
@@ -156,13 +156,14 @@ def test_a_declared_period_counts_from_the_earlier_claims(per_ms):
     driver = with_backlog("LIMIT 1 PER 1000")
     claim(driver)
     serve(driver, 500)
-    driver.run(f"RAFTKV.TASK.LIMITS q f 1 {per_ms}")
+    driver.run(f"RAFTKV.TASK.LIMITS 1 q f 1 {per_ms}")
     if per_ms > 500:
         serve(driver, per_ms - 501)
         assert claim(driver) == {}
         serve(driver, 1)
     assert [*claim(driver)] == ["t1"]
     driver.write(*(f"RAFTKV.TASK.CANCEL t{number}" for number in range(6)))
+    driver.run("RAFTKV.LEASE.REVOKE 1")
     serve(driver, 3000)
     assert len(task_rows(driver)) == 1  # the declaration
 
@@ -170,7 +171,7 @@ def test_a_declared_period_counts_from_the_earlier_claims(per_ms):
 def test_an_unstarted_task_frees_its_slot_after_the_period_has_changed():
     driver = with_backlog("LIMIT 1 PER 1000")
     fence = claim(driver)["t0"]
-    driver.write("RAFTKV.TASK.LIMITS q f 1 5000", f"RAFTKV.TASK.RELEASE t0 {fence} UNSTARTED")
+    driver.write("RAFTKV.TASK.LIMITS 1 q f 1 5000", f"RAFTKV.TASK.RELEASE t0 {fence} UNSTARTED")
     assert [*claim(driver)] == ["t0"]
 
 
@@ -180,19 +181,40 @@ def test_a_declaration_concerns_only_the_adjustable_tasks_of_its_name_and_scope(
         enqueue(driver, f"own{number}", "LIMIT 1")
         enqueue(driver, f"name{number}", "LIMIT 1 ADJUSTABLE", name="g")
         enqueue(driver, f"scope{number}", "LIMIT 1 SCOPE other ADJUSTABLE")
-    driver.run("RAFTKV.TASK.LIMITS q f 9 0")
+    driver.run("RAFTKV.TASK.LIMITS 1 q f 9 0")
     assert [*claim(driver, names="f g")] == ["own0", "name0", "scope0"]
 
 
-def test_only_a_declared_limit_is_lifted_and_only_for_the_tasks_that_exist():
-    """Otherwise a worker without a limit would cancel the one that its producers set."""
-    driver = with_backlog("LIMIT 1", 3)
-    driver.run("RAFTKV.TASK.LIMITS q f 0 0")
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_worker_without_a_limit_lifts_none(has_ended):
+    driver = with_backlog("LIMIT 1")
+    driver.run("RAFTKV.TASK.LIMITS 2 q f 1 0")
+    if has_ended:
+        driver.run("RAFTKV.LEASE.REVOKE 2")
+    driver.run("RAFTKV.TASK.LIMITS 1 q f 0 0")
     assert [*claim(driver)] == ["t0"]
-    driver.write("RAFTKV.TASK.LIMITS q f 1 0", "RAFTKV.TASK.LIMITS q f 0 0")
-    enqueue(driver, "later", "LIMIT 1 ADJUSTABLE")
-    driver.run("RAFTKV.TASK.LIMITS q f 0 0")
-    assert [*claim(driver)] == ["t1", "t2"]
+
+
+@pytest.mark.parametrize("own", [1, 3])
+def test_a_limit_that_nobody_requests_any_longer_leaves_the_tasks_their_own(own):
+    driver = with_backlog(f"LIMIT {own}")
+    driver.write("RAFTKV.TASK.LIMITS 2 q f 2 0", "RAFTKV.LEASE.REVOKE 2", "RAFTKV.TASK.LIMITS 1 q f 0 0")
+    assert len(claim(driver)) == own
+
+
+def test_the_strictest_request_holds_until_its_lease_has_ended():
+    """The lowest limit and the longest period, in whichever order the workers repeat their requests."""
+    driver = with_backlog("LIMIT 9 PER 10", 9)
+    loose, strict = "RAFTKV.TASK.LIMITS 1 q f 4 1000", "RAFTKV.TASK.LIMITS 2 q f 2 500"
+    driver.write(loose, strict, loose)
+    assert len(claim(driver)) == 2
+    serve(driver, 600)
+    for request in (strict, loose):
+        driver.run(request)
+        assert claim(driver) == {}
+    driver.write("RAFTKV.LEASE.REVOKE 2", loose)
+    assert len(claim(driver)) == 2
+    assert driver.run(strict).code == "NOLEASE"
 
 
 def test_a_declaration_continues_with_the_keys_that_the_last_one_left(monkeypatch):
@@ -201,5 +223,5 @@ def test_a_declaration_continues_with_the_keys_that_the_last_one_left(monkeypatc
     for key in "abcde":
         for number in range(3):
             enqueue(driver, f"{key}{number}", f"LIMIT 1 KEY {key} ADJUSTABLE")
-    assert [driver.run("RAFTKV.TASK.LIMITS q f 2 0") for _ in range(4)] == [1, 1, 0, 0]
+    assert [driver.run("RAFTKV.TASK.LIMITS 1 q f 2 0") for _ in range(4)] == [1, 1, 0, 0]
     assert sorted(claim(driver, count=99)) == [f"{key}{number}" for key in "abcde" for number in range(2)]
