@@ -41,9 +41,14 @@ async def result_of(owner: object, returned: Any) -> Any:
 
 
 class Operation[**P, Result]:
-    """Descriptor for a method that blocks on a blocking class and is a coroutine on an asyncio class."""
+    """Descriptor for a method that blocks on a blocking class and is a coroutine on an asyncio class.
 
-    def __init__(self, work: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]]) -> None:
+    `awaited` is `work` with its timeouts named, which the asyncio classes call.
+    """
+
+    def __init__(
+        self, work: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]], awaited: Callable[..., Any]
+    ) -> None:
         @functools.wraps(work)
         def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> Result:
             try:
@@ -52,7 +57,7 @@ class Operation[**P, Result]:
                 name_call(error, f"{work.__name__}()")
                 raise
 
-        self._work = named(work)
+        self._work = awaited
         self._call = call
         self.__doc__ = work.__doc__
 
@@ -72,4 +77,4 @@ class Operation[**P, Result]:
 
 def operation[**P, Result](work: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]]) -> Operation[P, Result]:
     """Decorate a coroutine method so that both the blocking and the asyncio classes can inherit it."""
-    return Operation(work)
+    return Operation(work, named(work))
