@@ -16,6 +16,7 @@ import pkgutil
 import signal
 import sys
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import structlog
@@ -28,12 +29,19 @@ from raftkv import Node
 from raftkv.errors import RaftkvError
 from raftkv.objects.syncobj import SyncObj, SyncObjConf, SyncObjException, replicated
 from raftkv.server.process.signals import unblock_stop_signals
-from raftkv.support.polling import poll
 from raftkv_cli.__main__ import main as raftkv_command
 
 LIFETIME_SECONDS = 3600
 CALL_SECONDS = 10
 CLONE_NEWNET = 0x40000000
+
+
+def poll(probe, timeout_s, interval_s):
+    """Return whether `probe` becomes true in time. The product's own function is in another module in older releases."""
+    deadline_s = time.monotonic() + timeout_s
+    while not (is_done := probe()) and time.monotonic() < deadline_s:
+        threading.Event().wait(interval_s)
+    return is_done
 
 
 def watch(probe):

@@ -1,6 +1,6 @@
 """Reads a node's state from its memory, which takes no time and works after a kill.
 
-This is the only module that names a server's internals. They are the same in all releases from 0.10.0 on.
+This is the only module that names a server's internals.
 """
 
 from typing import NamedTuple
@@ -34,7 +34,7 @@ class OpenNode:
 
     @property
     def stored_numbers(self):
-        """The numbers that `raftkv config set` has stored in its state. No release before 2.0 has any."""
+        """The numbers that `raftkv config set` has stored in its state."""
         return self._node.replica.machine.settings.numbers
 
     @property

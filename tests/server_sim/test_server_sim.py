@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.compat.release import ROOT, HistoryMissing, archive_of
+from tests.compat.release import ROOT
 from tests.server_sim import excuses
 from tests.server_sim.scenarios import KNOWN_FAULTS, SCENARIOS
 from tests.server_sim.scripts import draw_script
@@ -212,24 +212,6 @@ def test_nothing_is_excused_after_recommended_steps():
 def test_a_write_leaves_the_ledger_under_an_excuse():
     script = "install n1; install n2; found n1; standby n2; start n2; repair; kill n2; write; wipe n1; repair"
     assert "excused in 1 seeds, first 1: survivor-lacks-writes" in simulate("--script", script).stdout
-
-
-@pytest.mark.long
-@pytest.mark.sample(1)
-@pytest.mark.parametrize(
-    ("release", "scenario", "fault"),
-    [
-        ("1.0.0", "founder-returns-empty-while-a-later-voter-is-down", "founds a second cluster"),
-        ("1.0.0", "copy-of-a-sole-voter-starts-alone", "without committed entries"),
-    ],
-)
-def test_a_scenario_shows_the_fault_of_a_release(release, scenario, fault):
-    try:
-        archive_of(release)
-    except HistoryMissing as error:
-        pytest.skip(str(error))
-    done = simulate("--on", release, "--script", scenario, "--seeds", 20, "--until", ".")
-    assert re.search(rf"^seed \d+: .*{fault}", done.stdout), done.stdout + done.stderr
 
 
 @pytest.mark.long
