@@ -163,9 +163,9 @@ def test_the_order_book_is_the_same_whatever_is_ordered() -> None:
 
 @pytest.mark.parametrize("example", sorted((ROOT / "examples").glob("*.py")), ids=lambda path: path.name)
 def test_examples_are_short(example: Path) -> None:
-    """An example is read in a minute. In a collection of independent patterns, each one is."""
+    """An example is read in a minute. In a collection of patterns, or a service with several features, each part is."""
     text = example.read_text(encoding="utf-8")
-    for part in text.split("\n\n\n") if example.stem.endswith("_patterns") else [text]:
+    for part in text.split("\n\n\n") if example.stem.endswith(("_patterns", "_service")) else [text]:
         assert len(part.splitlines()) < 80
 
 

@@ -127,11 +127,10 @@ def test_oversized_request_is_refused_without_a_retry(redis_server: Redis) -> No
     run(redis_server, work)
 
 
-def test_a_pipeline_that_is_not_executed_does_nothing(redis_server: Redis) -> None:
+def test_a_pipeline_that_is_not_executed_raises_and_does_nothing(redis_server: Redis) -> None:
     with connect(redis_server.url) as client:
-        with client.pipeline() as pipeline:
-            pipeline.set("a", 1).set("b", 1)
-            assert len(pipeline) == 2
+        with pytest.raises(InvalidRequest, match="without sending"), client.pipeline() as pipeline:
+            assert len(pipeline.set("a", 1).set("b", 1)) == 2
         assert pipeline.execute() == []
         assert client.exists("a", "b") == 0
 
