@@ -195,6 +195,7 @@ in total, except for initial members that once ran without `voters`.
 
 TLS: Final = """\
 If you use your own CA, a node's certificate must name the node's advertised hosts, and any other host that clients use.
+Nodes with a host name in `join` may instead share one certificate for that name, if you also give it as `server`.
 The certificate must allow both serverAuth and clientAuth. All files are PEM, and the key is not encrypted. Put
 intermediate certificates after the node's certificate. --tls-ca may hold an intermediate CA alone, and then admits only
 the certificates that this CA has issued. Revocation lists are not supported.

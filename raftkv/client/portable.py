@@ -53,7 +53,7 @@ class Portable:
     def identity(self) -> Hashable:
         """Equal for all descriptions whose clients can share their connections."""
         tls = self.settings.tls
-        files = tls and (tls.ca, tls.cert, tls.key)
+        files = tls and (tls.ca, tls.cert, tls.key, tls.names)
         return structs.replace(self.settings, tls=None, spread=None), files, self.shared_socket
 
     def open(self, *, blocking: bool = True, max_connections: int | None = None) -> Any:

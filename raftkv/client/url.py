@@ -15,7 +15,7 @@ from msgspec import Struct
 from raftkv.client.address import Address as Address  # public under this path
 from raftkv.client.load_balancing import Policy, policy_of
 from raftkv.errors import InvalidArguments, InvalidSettings
-from raftkv.net.addresses import is_name
+from raftkv.net.addresses import is_name, is_numeric
 from raftkv.support.text.units import parse_duration_ms
 from raftkv.tls.client import ClientTls, FilePath
 
@@ -98,7 +98,7 @@ def parse_url(
     Args:
         url: ``raftkv://[user:password@]host[:port][,host[:port]…][/db][?option=value&…]``. The options are ``timeout``
             (seconds), ``max_connections``, ``spread`` (a policy) and ``discover`` (yes, no or groups). A ``raftkvs://`` URL
-            also has ``tls_ca``, ``tls_cert`` and ``tls_key``. A Unix socket is
+            also has ``tls_ca``, ``tls_cert``, ``tls_key`` and ``tls_names`` (see `Client`). A Unix socket is
             ``raftkv+unix://[user:password@]/path[?option=value&…]``, where the database is the option ``db``.
         timeout_s: Seconds allowed per call.
         max_connections: The pool size.
@@ -131,13 +131,13 @@ def parse_url(
     if discover not in ("yes", "no", "groups"):
         raise InvalidSettings(f"discover in the URL is {discover!r}; it must be yes or no, or groups")
     database = _database(parts.path, options.pop("db", None), db)
-    tls = _tls(parts.scheme, options, (tls_ca, tls_cert, tls_key))
+    addresses = tuple(_address(node) for node in nodes.split(",") if node)
+    tls = _tls(parts.scheme, options, (tls_ca, tls_cert, tls_key), addresses)
     if options:
         raise InvalidSettings(
             f"the URL has the option {min(options)!r}; the valid options are timeout, max_connections, spread, "
-            "discover, db, tls_ca, tls_cert and tls_key"
+            "discover, db, tls_ca, tls_cert, tls_key and tls_names"
         )
-    addresses = tuple(_address(node) for node in nodes.split(",") if node)
     if tls is not None and any(address.is_socket for address in addresses):
         raise InvalidSettings("a Unix socket has no TLS; leave out the TLS options")
     return Settings(
@@ -152,6 +152,11 @@ def parse_url(
         discover_groups=discover == "groups",
         tls=tls,
     )
+
+
+def host_names(addresses: tuple[Address, ...]) -> tuple[str, ...]:
+    """Return the hosts of `addresses` that are names."""
+    return tuple(dict.fromkeys(one.host for one in addresses if not (one.is_socket or is_numeric(one.host))))
 
 
 def socket_url(path: Path) -> str:
@@ -216,15 +221,19 @@ def _login(credentials: str, username: str | None, password: str | None) -> tupl
     return username or unquote(url_user, errors="surrogateescape") or "default", password
 
 
-def _tls(scheme: str, options: dict[str, str], arguments: tuple[FilePath | None, ...]) -> ClientTls | None:
+def _tls(
+    scheme: str, options: dict[str, str], arguments: tuple[FilePath | None, ...], addresses: tuple[Address, ...]
+) -> ClientTls | None:
     """Remove the TLS options from `options`, and return the TLS settings that they and `arguments` give."""
     files: dict[str, FilePath | None] = {}
     for (name, synonym), argument in zip(_TLS_OPTIONS.items(), arguments, strict=True):
         in_url = options.pop(name, options.pop(synonym, None))
         files[name] = in_url if argument is None else argument
+    names = options.pop("tls_names", None)
     if scheme in _TLS_SCHEMES:
-        return ClientTls.of(*files.values())
-    if given := [name for name, path in files.items() if path is not None]:
+        named = addresses if names is None else tuple(_address(name) for name in names.split(",") if name)
+        return ClientTls.of(files["tls_ca"], files["tls_cert"], files["tls_key"], host_names(named))
+    if given := [name for name, value in (files | {"tls_names": names}).items() if value is not None]:
         advice = "leave it out" if scheme == UNIX_SCHEME else f"write {scheme}s://"
         raise InvalidSettings(f"{given[0]} is given, but {scheme}:// does not use TLS; {advice}")
     return None

@@ -16,10 +16,18 @@ from typing import Any, Final
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
 from raftkv.tls.client import server_name
-from raftkv.tls.contexts import RENEWAL_ADVICE, explain, file_versions, new_context, present, reports_expiry, trust
+from raftkv.tls.contexts import (
+    NAME_MISMATCHES,
+    RENEWAL_ADVICE,
+    explain,
+    file_versions,
+    new_context,
+    present,
+    reports_expiry,
+    trust,
+)
 
 _TRIAL_ROUNDS: Final = 4
-NAME_MISMATCHES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
 
 _Certificate = Mapping[str, Any]
 """A certificate as the `ssl` module decodes it."""

@@ -17,11 +17,11 @@ from typing import Final
 
 from raftkv.server.rlimit import is_reserved, max_other_connections
 from raftkv.server.sockets import as_text, descriptors
-from raftkv.server.tls import NAME_MISMATCHES, NodeTls
+from raftkv.server.tls import NodeTls
 from raftkv.server.tls_stream import TlsError, TlsStream
 from raftkv.support.events import EventLogger, event_logger
 from raftkv.tls.client import server_name
-from raftkv.tls.contexts import explain
+from raftkv.tls.contexts import NAME_MISMATCHES, explain
 
 SLICE_SECONDS: Final = 0.002
 """A port starts no further handshake step in a loop iteration after this long."""

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from raftkv.errors import InvalidSettings
+from raftkv.net.resolver import RESOLVER
 from raftkv.support.text.files import expand_path
+from raftkv.tls.contexts import NAME_MISMATCHES, OtherNameError, explain, file_versions, new_context, present, trust
 from raftkv.tls.contexts import TlsConnectionError as TlsConnectionError
-from raftkv.tls.contexts import explain, file_versions, new_context, present, trust
 
 if TYPE_CHECKING:
     import ssl
@@ -33,6 +34,8 @@ class ClientTls:
         ca: the certificates of the CAs to trust. None means the system's.
         cert: the client's certificate, for nodes that require one.
         key: its private key, unless `cert` contains it.
+        names: the host names that the user gave for the cluster. A certificate for one of them is as good as one for
+            the address of a discovered node, so nodes whose addresses change can share one.
 
     Raises:
         InvalidSettings: a file is unusable.
@@ -41,6 +44,7 @@ class ClientTls:
     ca: Path | None = None
     cert: Path | None = None
     key: Path | None = None
+    names: tuple[str, ...] = ()
     _versions: list[tuple[int, ...] | None] = field(default_factory=list, init=False, repr=False, compare=False)
     _context: ssl.SSLContext = field(init=False, repr=False, compare=False)
 
@@ -50,14 +54,26 @@ class ClientTls:
         self._versions = file_versions(self.ca, self.cert, self.key)
         self._context = self._load()
 
-    def __reduce__(self) -> tuple[type[ClientTls], tuple[Path | None, ...]]:
+    def __reduce__(self) -> tuple[type[ClientTls], tuple[object, ...]]:
         """Support pickling. The other process reads the files itself."""
-        return type(self), (self.ca, self.cert, self.key)
+        return type(self), (self.ca, self.cert, self.key, self.names)
 
     @classmethod
-    def of(cls, ca: FilePath | None, cert: FilePath | None, key: FilePath | None) -> ClientTls:
+    def of(
+        cls, ca: FilePath | None, cert: FilePath | None, key: FilePath | None, names: tuple[str, ...] = ()
+    ) -> ClientTls:
         """Create the settings from paths as users write them. The program may change its directory afterwards."""
-        return cls(*(None if path is None else expand_path(path).absolute() for path in (ca, cert, key)))
+        ca, cert, key = (None if path is None else expand_path(path).absolute() for path in (ca, cert, key))
+        return cls(ca, cert, key, names)
+
+    def names_for(self, host: str) -> list[str]:
+        """Return the names for which the certificate of the node at `host` may be valid.
+
+        Each needs a handshake of its own, so the names that are known to lead to `host` come first.
+        """
+        if host in self.names:
+            return [host]
+        return sorted([host, *self.names], key=lambda name: host not in RESOLVER.last_known(name))
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection. While changed files are unusable, the previous ones apply."""
@@ -109,6 +125,7 @@ def handshake_failure(error: OSError) -> OSError:
     """Return the error to report when a client's handshake ended with `error`."""
     import ssl
 
+    kind = OtherNameError if getattr(error, "verify_code", 0) in NAME_MISMATCHES else TlsConnectionError
     if isinstance(error, ssl.SSLError):
         reason = explain(error)
         if isinstance(error, ssl.SSLCertVerificationError) and ("issuer" in reason or "signed" in reason):
@@ -117,4 +134,4 @@ def handshake_failure(error: OSError) -> OSError:
         reason = "it timed out; does the node use TLS?"
     else:
         reason = str(error) or "the other side closed the connection"
-    return TlsConnectionError(f"the TLS handshake failed: {reason}")
+    return kind(f"the TLS handshake failed: {reason}")

@@ -21,6 +21,8 @@ RENEWAL_ADVICE: Final = (
     "their machines"
 )
 
+NAME_MISMATCHES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
+
 _REFUSED: Final = "the other side does not accept this side's certificate"
 _EXPLANATIONS: Final = {
     "WRONG_VERSION_NUMBER": "the other side does not use TLS",
@@ -37,6 +39,10 @@ _EXPLANATIONS: Final = {
 
 class TlsConnectionError(ConnectionError):
     """The node accepted the connection, but TLS failed."""
+
+
+class OtherNameError(TlsConnectionError):
+    """The node's certificate is trusted, but is for another name."""
 
 
 def explain(error: ssl.SSLError) -> str:
