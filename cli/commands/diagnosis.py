@@ -45,6 +45,8 @@ def health(admin: Admin, timeout: float, as_json: bool) -> None:
     making it. A cluster that serves with a member in trouble, or whose restore is unconfirmed, is reported as
     degraded, with exit code 0. In a sharded cluster, every group must pass. The groups must also reach each other,
     agree on their users and shared settings, and all have fresh scheduled backups if one has.
+
+    With the setting voters, a stopped member without a vote is no trouble while the cluster has all its voters.
     """
     result = health_of(admin, timeout)
     if as_json:

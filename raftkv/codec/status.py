@@ -305,6 +305,7 @@ class ClusterStatus(Struct, frozen=True):
         remedy: The end of `waiting` that says what to do, if it takes more than starting the missing members.
         report: See `NodeReport`. None from a node that is repairing its log.
         shards: None unless sharding is enabled. All other fields then describe only the node's own group.
+        kept_voters: The number of voters that the cluster keeps through the setting `voters`, or 0.
     """
 
     cluster: str
@@ -320,6 +321,7 @@ class ClusterStatus(Struct, frozen=True):
     report: NodeReport | None = None
     shards: ShardStatus | None = None
     remedy: str = ""
+    kept_voters: int = 0
 
     @property
     def voters(self) -> list[str]:
@@ -335,6 +337,11 @@ class ClusterStatus(Struct, frozen=True):
     def failures_tolerated(self) -> int:
         """How many more voters may fail. Negative if there is no quorum."""
         return len(self.counting_voters) - (len(self.voters) // 2 + 1)
+
+    def is_dispensable(self, node: NodeStatus) -> bool:
+        """Return whether `node` has stopped without a vote, while the cluster has all the voters that it keeps."""
+        has_stopped = node.role == "unreachable" and node.membership != "voter"
+        return has_stopped and 0 < self.kept_voters <= len(self.counting_voters)
 
     def node(self, name: str) -> NodeStatus:
         """Return the status of the member `name`."""

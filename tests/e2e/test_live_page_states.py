@@ -119,6 +119,14 @@ def test_a_follower_that_reaches_only_its_leader_reports_no_outage(show, tab):
     assert (tab.texts("#health"), tab.texts("#notices p")) == (["Degraded"], [])
 
 
+@pytest.mark.parametrize(("kept_voters", "health"), [(3, "Healthy"), (0, "Degraded"), (5, "Degraded")])
+def test_a_stopped_learner_is_no_fault_while_the_cluster_has_the_voters_that_it_keeps(show, tab, kept_voters, health):
+    nodes = recording()["status"]["nodes"]
+    former = nodes[0] | {"name": "former", "role": "unreachable", "membership": "learner"}
+    show(status={"nodes": [*nodes, former], "kept_voters": kept_voters})
+    assert tab.texts("#health") == [health]
+
+
 def test_only_an_old_count_shows_its_age(show, tab):
     show(keys=30_000, ages_ms={"keys": 22_000, "coordination": 8_000, "disk": 900})
     assert tab.texts("#tiles .note div") == ["counted 22 s ago"]

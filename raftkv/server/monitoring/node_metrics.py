@@ -92,9 +92,15 @@ def _replication(io: NodeIo) -> Iterator[Metric]:
 
 def _members(io: NodeIo) -> Iterator[Metric]:
     status, replica = io.reporter.status(), io.node.replica
-    reachable = {node.name: node.role != "unreachable" for node in status.nodes if node.name != replica.node}
+    needed = [node for node in status.nodes if node.name != replica.node and not status.is_dispensable(node)]
+    reachable = {node.name: node.role != "unreachable" for node in needed}
     lags = {name: lag for name, lag in member_lags(status, replica).items() if name != replica.node}
-    yield gauge("raftkv_peer_reachable", "1 while the member is connected and has reported in 5 s", reachable, "peer")
+    yield gauge(
+        "raftkv_peer_reachable",
+        "1 while the member is connected and has reported in 5 s; absent for a stopped one that `voters` has replaced",
+        reachable,
+        "peer",
+    )
     yield gauge(
         "raftkv_peer_lag_entries",
         "Committed entries that the member has not applied; for an unreachable one, only known to the leader that lost it",

@@ -146,6 +146,9 @@ function noticesOf(overview) {
   ];
 }
 
+// A cluster that has all the voters that it keeps does not miss a member without a vote.
+const isNeeded = (node, voters, { kept_voters }) => node.membership === "voter" || !kept_voters || voters < kept_voters;
+
 function healthOf(overview) {
   const { status, voters, voters_counting, failures_tolerated } = overview;
   if (cannotCommit(overview)) return [failures_tolerated < 0 ? "No quorum" : "No leader", "bad"];
@@ -155,8 +158,9 @@ function healthOf(overview) {
   if (down) return [`${plural(down, "group")} not serving`, "bad"];
   const [shortage] = shortageNotices(overview);
   if (shortage) return [shortage.badge, shortage.color];
-  if (groups.some((group) => groupHealth(group)[1] !== "good")) return ["Degraded", "warn"];
-  const normal = status.nodes.every((node) => node.role === "leader" || node.role === "follower");
+  if (groups.some((group) => groupHealth(group, status)[1] !== "good")) return ["Degraded", "warn"];
+  const needed = status.nodes.filter((node) => node.role !== "unreachable" || isNeeded(node, voters_counting, status));
+  const normal = needed.every((node) => node.role === "leader" || node.role === "follower");
   if (!normal || voters_counting !== voters) return ["Degraded", "warn"];
   return isBehind(status.report?.backup_log) ? ["Backup behind", "warn"] : ["Healthy", "good"];
 }
@@ -169,20 +173,23 @@ function backupTile(log) {
   return ["Writes not backed up", value, troubled ? "run raftkv doctor" : `uploads every ${duration(log.interval_ms)}`];
 }
 
-function groupHealth({ serving, leader, same_users, nodes }) {
+function groupHealth({ serving, leader, same_users, nodes }, status) {
   if (!serving) return [leader ? "suspended" : "no leader known", "bad"];
   if (!same_users) return ["users differ", "warn"];
-  return nodes.every((node) => node.online) ? ["serving", "good"] : ["degraded", "warn"];
+  const voters = nodes.filter((node) => node.online && node.membership === "voter").length;
+  const misses = nodes.some((node) => !node.online && isNeeded(node, voters, status));
+  return misses ? ["degraded", "warn"] : ["serving", "good"];
 }
 
-function showGroups(shards) {
+function showGroups(status) {
+  const { shards } = status;
   byId("sharding").hidden = !shards;
   if (!shards) return;
   const sweep = shards.swept == null ? "" : `, which is deleting moved keys (${Math.floor(100 * shards.swept)}%)`;
   const work = shards.phase === "cut" ? ", which is splitting" : sweep;
   byId("groups-note").textContent = `the rest of this page shows only ${shards.group}${work}`;
   const rows = shards.groups.map((group) => {
-    const [health, color] = groupHealth(group);
+    const [health, color] = groupHealth(group, status);
     return [
       element(group.name === shards.group ? "b" : "span", "", group.name),
       element("span", `badge ${color}`, health),
@@ -310,7 +317,7 @@ function show(overview, named) {
   showNotices(noticesOf(overview));
   byId("login").hidden = !overview.names_need_login || authorization !== null;
   showHealth(...healthOf(overview));
-  showGroups(status.shards);
+  showGroups(status);
   showTiles(overview);
   showMembers(overview);
   drawChart(byId("throughput"), span, samples, THROUGHPUT, elections);
