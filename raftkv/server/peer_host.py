@@ -66,6 +66,9 @@ class PeerHost(Protocol):
     def is_voter(self, node: NodeId) -> bool:
         """Return whether `node` may vote, so that a failure to reach it deserves a warning."""
 
+    def may_be_gone(self, node: NodeId) -> bool:
+        """Return whether `node` has no vote in a cluster with the setting `voters`, where such nodes come and go."""
+
     def on_dialed(self, node: NodeId) -> None:
         """Handle a new connection to `node`. What this sends precedes all other messages on that connection."""
 
@@ -119,6 +122,9 @@ class StartingHost:
 
     def is_voter(self, node: NodeId) -> bool:
         return True
+
+    def may_be_gone(self, node: NodeId) -> bool:
+        return False
 
     def on_dialed(self, node: NodeId) -> None: ...
 

@@ -103,6 +103,9 @@ class RunningHost:
     def is_voter(self, node: NodeId) -> bool:
         return node in self._node.replica.raft.view.voting
 
+    def may_be_gone(self, node: NodeId) -> bool:
+        return not self.is_voter(node) and self._node.votes.kept() > 0
+
     def on_dialed(self, node: NodeId) -> None:
         """A node without a state must hear of the users before a heartbeat tells it where to forward writes."""
         self._node.router.access.directory.greet(node)
