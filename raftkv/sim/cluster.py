@@ -178,7 +178,8 @@ class Cluster:
         """Stop treating a wiped node as impaired once a committed configuration names its new incarnation."""
         before, self._configuration = self._configuration, configuration
         if before is not None and (kept := self.swarm.tuning.autopilot.voters):
-            check_votes(before, configuration, kept, self.trace)
+            disks = {machine.name for machine in self.machines if not machine.is_ephemeral}
+            check_votes(before, configuration, kept, disks, self.trace)
         for machine in self.machines:
             known = {member.incarnation for member in configuration.members if member.id == machine.name}
             if machine.incarnation and machine.incarnation in known:

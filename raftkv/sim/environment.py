@@ -31,6 +31,8 @@ class Tuning(Struct, frozen=True, kw_only=True):
     temporary_members: bool = False
     """Whether the nodes that join are ephemeral, or readers. Their data ends only once they have closed and have no
     vote, to stay within the fault budget; after any other stop they act as nodes that were cut off."""
+    with_disks: tuple[NodeId, ...] = ()
+    """The nodes that `temporary_members` does not apply to."""
     fsync_us: tuple[int, int] = (100, 2_000)
     stall_us: tuple[int, int] = (20_000, 1_500_000)
     """Duration of a write on a slow disk. On a hung disk a write takes 1 to 4 maximum election timeouts."""

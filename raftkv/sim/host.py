@@ -37,6 +37,8 @@ class Host:
         """The incarnation that the data directory belongs to, or 0 if it has no identity yet."""
         self.wiped = False
         """Whether the directory was lost and no committed configuration names the new incarnation yet."""
+        self.is_ephemeral = False
+        """Whether the node that ran here last reported that it has no disk."""
         self.spare = False
         """Whether the machine is unused: no node runs on it or is to be restarted."""
         self.unrecoverable = False

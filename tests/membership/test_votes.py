@@ -24,9 +24,46 @@ def follower_of(scene):
 def test_the_rule_approaches_the_wanted_number_and_never_passes_it():
     for voters, wanted, vacant, waiting in itertools.product(range(1, 8), range(1, 8), range(4), range(4)):
         if vacant <= voters:
-            demoted, promoted = reassign(voters, wanted, "abc"[:vacant], "xyz"[:waiting])
+            moved, added = reassign("abcdefg"[:voters], wanted, "abc"[:vacant], "xyz"[:waiting], set())
+            demoted, promoted = moved, [*added, *filter(None, moved.values())]
             assert min(voters, wanted) <= voters - len(demoted) + len(promoted) <= max(voters, wanted)
             assert voters - vacant + len(promoted) >= min(wanted, voters - vacant + waiting)
+
+
+@pytest.mark.parametrize(
+    ("voters", "vacant", "learners", "moved", "added"),
+    [
+        ("ABC", "A", "x", {}, ""),
+        ("ABC", "AB", "xY", {"A": "Y"}, ""),
+        ("ABc", "Ac", "x", {"c": "x"}, ""),
+        ("ABCde", "Ad", "", {"d": ""}, ""),
+        ("ABCD", "AB", "x", {"A": ""}, ""),
+        ("a", "", "xy", {}, "xy"),
+        ("AB", "", "x", {}, "x"),
+        ("AB", "", "xY", {}, "Y"),
+        ("A", "", "xy", {}, ""),
+    ],
+)
+def test_votes_stay_on_disks(voters, vacant, learners, moved, added):
+    """The nodes with capital letters have disks."""
+    disks = set(filter(str.isupper, voters + learners))
+    assert reassign(voters, 3, vacant, learners, disks) == (moved, [*added])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["close", "kill", "wipe"])
+def test_an_ephemeral_learner_never_gets_the_vote_of_a_disk(end):
+    with running(3, voters=3) as scene:
+        scene.join("n4")
+        node = follower_of(scene)
+        if end == "close":
+            scene.close(node)
+        else:
+            node.kill()
+        if end == "wipe":
+            scene.join(node.name, DISK)
+        scene.run(5_000)
+        assert scene.configuration.voters == FIRST
 
 
 @pytest.mark.long

@@ -51,13 +51,24 @@ def only_the_leaders_setting_counts(patch):
 )
 def a_silent_voter_is_always_demoted(patch):
     """Nothing takes its place, so the data is on fewer disks."""
-    patch.setattr(autopilot, "reassign", lambda voters, wanted, vacant, waiting: (vacant, waiting))
+    patch.setattr(autopilot, "reassign", lambda voters, wanted, vacant, *_: (dict.fromkeys(vacant, ""), []))
 
 
 @plant("vote-needs-successor", by=Checks((partial(test_votes.test_closing_voters_hand_their_votes_over, 3),)))
 def a_closing_voter_keeps_its_vote(patch):
     """It does so although a learner waits."""
     patch.setattr(Leaving, "_handover", lambda self, kept, now_ms: ((), ()))
+
+
+@plant(
+    "votes-stay-on-disks",
+    by=_violating(
+        partial(test_votes.test_an_ephemeral_learner_never_gets_the_vote_of_a_disk, "close"), "votes stay on disks"
+    ),
+)
+def any_learner_takes_the_vote_of_a_disk(patch):
+    """Restarts then move the majority into memory."""
+    patch.setattr(Votes, "disks", lambda self: set())
 
 
 @plant(

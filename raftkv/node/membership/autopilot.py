@@ -20,8 +20,7 @@ A full or hung disk and a lost state are handled elsewhere, without delay: see `
 `raftkv.raft.leader`. This module is pure.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import zip_longest
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from typing import Final
 
 from msgspec import Struct
@@ -129,6 +128,7 @@ class AutopilotPolicy:
         members: Mapping[NodeId, MemberState],
         kept: int = 0,
         waiting: Sequence[NodeId] = (),
+        disks: Set[NodeId] = frozenset(),
     ) -> list[Step]:
         """Record an observation, and return the steps that will be due if nothing changes, most important first.
 
@@ -136,7 +136,7 @@ class AutopilotPolicy:
             now_ms: monotonic time.
             term: the term in which this node leads.
             members: all members, including this node.
-            kept, waiting: see `Votes`.
+            kept, waiting, disks: see `Votes`.
         """
         if term != self._term:
             self._term, self._since_ms, self._slow_ms = term, now_ms, None
@@ -162,7 +162,7 @@ class AutopilotPolicy:
             self._slow_ms = None
         elif self._slow_ms is None:
             self._slow_ms = now_ms
-        return [*self._removals(now_ms, members, kept, waiting), *self._moves(now_ms, members)]
+        return [*self._removals(now_ms, members, kept, waiting, disks), *self._moves(now_ms, members)]
 
     def moved(self, now_ms: int) -> None:
         """Record an attempted transfer. If this node keeps or regains leadership, it waits longer before the next."""
@@ -170,24 +170,29 @@ class AutopilotPolicy:
         self._moves_ms.append(now_ms)
 
     def _removals(
-        self, now_ms: int, members: Mapping[NodeId, MemberState], kept: int, waiting: Sequence[NodeId]
+        self,
+        now_ms: int,
+        members: Mapping[NodeId, MemberState],
+        kept: int,
+        waiting: Sequence[NodeId],
+        disks: Set[NodeId],
     ) -> Iterator[Step]:
         """Yield a demotion or else a removal for each missing member, the longest silent first."""
-        settings, voters = self.settings, sum(state.votes for state in members.values())
+        settings, voters = self.settings, [node for node, state in members.items() if state.votes]
         wanted = kept or settings.min_voters
         heard = sorted(self._heard_ms.items(), key=lambda item: (item[1], item[0]))
         missing = {node: now_ms - heard_ms for node, heard_ms in heard if now_ms - heard_ms >= MISSING_MS}
         lasting = sum(state.fit and state.has_disk and node not in missing for node, state in members.items())
         vacant = [node for node in missing if members[node].votes and (kept or members[node].kind.is_temporary)]
-        demoted, promoted = reassign(voters, wanted, vacant if kept or waiting or lasting >= wanted else (), waiting)
-        for node, successor in zip_longest(demoted, promoted[: len(demoted)], fillvalue=""):
+        moved, _ = reassign(voters, wanted, vacant if kept or waiting or lasting >= wanted else (), waiting, disks)
+        for node, successor in moved.items():
             reason = f"it has not answered for {missing.pop(node) // 1000} s"
             yield Step(DEMOTE, node, f"{reason}, and {successor} waits" if successor else reason, 0, successor)
         for node, missed_ms in missing.items():
             state = members[node]
             silent_ms = missed_ms if state.silent_ms is None else state.silent_ms
             reason = f"it has been silent for {silent_ms // 1000} s"
-            if state.votes and voters <= wanted:
+            if state.votes and len(voters) <= wanted:
                 yield Step(REMOVE, node, f"{reason}, but at least {wanted} voters must remain", None)
             else:
                 grace_ms = settings.remove_after_ms
@@ -274,7 +279,8 @@ class Autopilot:
             # Otherwise evaluate again at the next tick. The core clears its activity flags at each quorum check, which
             # could fall just before every evaluation.
             self._evaluate_at_ms = now_ms + EVALUATE_MS
-        self.steps = self._policy.plan(now_ms, raft.term, members, self._votes.kept(), self._votes.waiting(now_ms))
+        votes = self._votes
+        self.steps = self._policy.plan(now_ms, raft.term, members, votes.kept(), votes.waiting(now_ms), votes.disks())
         settled = not raft.configuration.outgoing and raft.membership.index <= raft.committed
         if raft.configuration.autopilot_paused or not settled:
             return

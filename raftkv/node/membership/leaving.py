@@ -173,4 +173,5 @@ class Leaving:
         voters = self._replica.raft.configuration.voters
         vacant = sorted(self._closing.keys() & voters, key=lambda name: (self._closing[name].may_return, name))
         waiting = [name for name in self._votes.waiting(now_ms) if name not in self._closing]
-        return reassign(len(voters), kept, vacant, waiting) if kept else ((), ())
+        moved, added = reassign(voters, kept, vacant, waiting, self._votes.disks()) if kept else ({}, [])
+        return [*moved], [*added, *filter(None, moved.values())]

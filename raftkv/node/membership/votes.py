@@ -6,6 +6,9 @@ cluster does not need. The number is `voters`, which also limits promotions, or 
 
 - Every move is an ordinary joint change (thesis, section 4.3). So no acknowledged write depends on this module.
 - A member that answers and does not close never loses its vote, even if there are too many voters.
+- With `voters`, a member with a disk loses its vote only to another one, or if that many other voters have disks.
+- With `voters`, an ephemeral node fills an empty place beside disks only if those remain a majority of the voters, and
+  none of them is a learner. The place may be that of a member that has returned with an empty disk.
 - The number is not stored. It is the largest `voters` among the connected members, so it does not depend on which of
   them leads, and a cluster that is recovered or restored keeps it. A leader of release 2.0 promotes every learner.
 
@@ -16,7 +19,7 @@ the next node of its name votes once it has caught up, even with `standby`.
 `autopilot` applies the rule to missing voters, and `leaving` to closing ones. This module is pure.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence, Set
 from typing import Final
 
 from raftkv.codec.peer_messages import Health
@@ -29,11 +32,28 @@ MAX_LAG: Final = 1_000
 
 
 def reassign(
-    voters: int, wanted: int, vacant: Sequence[NodeId], waiting: Sequence[NodeId]
-) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
-    """Return the holders of `vacant` votes that lose them, and the `waiting` nodes that get one. Both are prefixes."""
-    promoted = waiting[: max(0, wanted - (voters - len(vacant)))]
-    return vacant[: max(0, voters + len(promoted) - wanted)], promoted
+    voters: Collection[NodeId], wanted: int, vacant: Sequence[NodeId], waiting: Sequence[NodeId], disks: Set[NodeId]
+) -> tuple[dict[NodeId, NodeId], list[NodeId]]:
+    """Return the `vacant` votes that move, each with its successor or "", and the `waiting` nodes that fill empty places.
+
+    `disks` are the voters and learners that have a disk.
+    """
+    voting, added = {*voters}, []
+    for node in waiting:
+        disks_decide = disks <= voting and 2 * len(disks) > len(voting) + 1
+        if len(voting) < wanted and (node in disks or not disks or disks_decide):
+            voting.add(node)
+            added.append(node)
+    moved = {}
+    for node in vacant:
+        heirs = (heir for heir in waiting if heir not in voting and (heir in disks or node not in disks))
+        if len(voting & disks if node in disks else voting) > wanted:
+            moved[node] = ""
+            voting.remove(node)
+        elif heir := next(heirs, ""):
+            moved[node] = heir
+            voting ^= {node, heir}
+    return moved, added
 
 
 class Votes:
@@ -67,6 +87,18 @@ class Votes:
         ]
         return [node for *_, node in sorted(found)]
 
+    def disks(self) -> set[NodeId]:
+        """With `voters`, return the voters and learners that are not known to be ephemeral. Otherwise return none."""
+        view = self._replica.raft.view
+        candidates = {*view.nodes} - {*view.configuration.standbys} if self.kept() else ()
+        return {node for node in candidates if not self._is_ephemeral(node)}
+
+    def _is_ephemeral(self, node: NodeId) -> bool:
+        health = self._health(node)
+        if health is not None and self._replica.raft.view.knows(node, health.incarnation):
+            return health.ephemeral
+        return self._attendance.kind(node).is_temporary
+
     def _report_of(self, node: NodeId, now_ms: int) -> Health | None:
         """Return the report of the member `node`, if that very node is in contact and means to stay."""
         health = self._health(node) if self._attendance.is_present(node, now_ms) else None
@@ -78,7 +110,7 @@ class Votes:
         """Return whether the learner `node` may get an additional vote, instead of waiting for a vacant one."""
         attendance, configuration = self._attendance, self._replica.raft.configuration
         if kept := self.kept():
-            return node in reassign(len(configuration.voters), kept, (), self.waiting(now_ms))[1]
+            return node in reassign(configuration.voters, kept, (), self.waiting(now_ms), self.disks())[1]
         if configuration.autopilot_paused or len(configuration.voters) < min_voters:
             return True
         return all(
