@@ -12,7 +12,7 @@ from tests.backup.restored_nodes import address, run
 from tests.objects.sites import eventually, site_at
 from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.simulated
 
 
 @pytest.fixture

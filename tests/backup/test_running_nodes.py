@@ -29,7 +29,7 @@ def fill(node, value, keys=1500):
         connection.call("MSET", *(word for number in range(keys) for word in (f"k{number}", value)))
 
 
-@pytest.mark.long
+@pytest.mark.simulated
 @pytest.mark.parametrize("version", [9, 10])
 def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
     """Keys, TTLs and the machine version survive, later writes do not, and a key file may have a BOM."""
