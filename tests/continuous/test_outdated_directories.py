@@ -10,7 +10,7 @@ from tests.backup.restored_nodes import run
 from tests.continuous.nodes import logging_node, wait_for_backup
 from tests.objects.conftest import eventually, node_at
 
-pytestmark = [pytest.mark.usefixtures("own_logging"), pytest.mark.long]
+pytestmark = pytest.mark.usefixtures("own_logging")
 
 DISPENSABLE = "outdated.*Move the directory away"
 NEEDED = "outdated.*Keep both"
@@ -58,6 +58,7 @@ def program(tmp_path, monkeypatch):
     return Program(tmp_path)
 
 
+@pytest.mark.long
 def test_a_directory_that_a_later_run_has_continued_is_refused(program):
     assert [program.add(name) for name in "abb"] == [1, 2, 3]
     program.assert_refused("a", DISPENSABLE)
@@ -66,6 +67,7 @@ def test_a_directory_that_a_later_run_has_continued_is_refused(program):
     assert program.add("a") == 2
 
 
+@pytest.mark.simulated
 def test_it_is_refused_after_retention_has_deleted_its_log(program):
     program.add("a")
     [log] = program.backups.glob("*-log-*")
@@ -74,6 +76,7 @@ def test_it_is_refused_after_retention_has_deleted_its_log(program):
     program.assert_refused("a", NEEDED)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("is_copy", [False, True], ids=["restored", "copied"])
 def test_it_stops_when_its_store_returns(program, is_copy):
     program.add("a")
@@ -91,6 +94,7 @@ def test_it_stops_when_its_store_returns(program, is_copy):
     assert program.add("c") == 3
 
 
+@pytest.mark.simulated
 def test_the_only_directory_with_all_writes_starts_after_runs_that_only_read(program):
     program.add("a", 5)
     program.add_without_upload("a", 100)
@@ -98,6 +102,7 @@ def test_the_only_directory_with_all_writes_starts_after_runs_that_only_read(pro
     program.assert_refused("d", "forked")
 
 
+@pytest.mark.simulated
 def test_a_directory_with_writes_that_the_backup_lacks_is_not_called_dispensable(program):
     program.add("a", 5)
     program.add_without_upload("a", 100)
@@ -107,6 +112,7 @@ def test_a_directory_with_writes_that_the_backup_lacks_is_not_called_dispensable
     assert program.read("a") == 105
 
 
+@pytest.mark.simulated
 def test_a_directory_whose_writes_were_rolled_back_is_not_called_dispensable(program):
     with program.node("a") as node:
         node.client.set("sum", 1)
@@ -117,6 +123,7 @@ def test_a_directory_whose_writes_were_rolled_back_is_not_called_dispensable(pro
     program.assert_refused("a", NEEDED)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("later_run", [Program.add, Program.read])
 def test_a_copy_that_has_reused_indexes_is_not_called_dispensable(program, later_run):
     program.add("a")
@@ -127,6 +134,7 @@ def test_a_copy_that_has_reused_indexes_is_not_called_dispensable(program, later
     program.assert_refused("copy", NEEDED)
 
 
+@pytest.mark.simulated
 @pytest.mark.parametrize("settings", [{}, {"history_ms": 0}], ids=["pieces", "full backups"])
 def test_an_earlier_copy_is_refused(program, settings):
     program.add("a", **settings)
@@ -138,12 +146,14 @@ def test_an_earlier_copy_is_refused(program, settings):
     assert program.read("copy", **settings) == 1
 
 
+@pytest.mark.simulated
 def test_an_earlier_copy_starts_if_it_lacks_no_write(program):
     program.add("a")
     program.copy("a", "copy")
     assert [program.read("a"), program.add("copy"), program.read("b")] == [1, 2, 2]
 
 
+@pytest.mark.long
 def test_a_copy_that_has_superseded_the_backup_starts(program):
     program.add("a")
     program.copy("a", "copy")
