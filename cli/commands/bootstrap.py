@@ -79,9 +79,10 @@ def bootstrap(
     from raftkv.admin.bootstrap import Bootstrap, find_nodes
 
     ports = peer_ports(cluster, secret_file, tls_cert, tls_key, tls_ca, join)
+    had_data = False
     if join is not None and cluster is None:
-        ports = asyncio.run(find_nodes(ports, join, timeout))
-        if len(ports.cluster) > len(join) and not yes:  # a name may list only some instances
+        ports, had_data = asyncio.run(find_nodes(ports, join, timeout))
+        if len(ports.cluster) > len(join) and not (yes or had_data):  # a name may list only some instances
             listed = ", ".join(f"{name} at {address}" for name, address in ports.cluster.items())
             ask(f"{join} leads to {listed}. Are these all the nodes?")
     file, reporter = found_in(ctx).file, TerminalReporter()
@@ -89,6 +90,8 @@ def bootstrap(
     is_marked = marker is None or marker.exists()  # a concurrent run may delete it
 
     def confirm() -> None:
+        if had_data:  # nobody has confirmed the list, and it may lack silent nodes
+            raise InvalidRequest("no cluster was created, because a node had data when this command began")
         if not (again or is_marked):
             raise InvalidRequest(
                 f"all nodes are empty, but {marker} is missing, so they may have had a cluster, or an earlier run was "

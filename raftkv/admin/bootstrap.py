@@ -29,8 +29,8 @@ _Answers = Mapping[str, Hello | str]
 """By name, each node's `Hello`, or why it has sent none."""
 
 
-async def find_nodes(ports: PeerPorts, contacts: Sequence[Address], timeout_s: float) -> PeerPorts:
-    """Return the nodes at all addresses of `contacts`, once each address has answered, or one has data.
+async def find_nodes(ports: PeerPorts, contacts: Sequence[Address], timeout_s: float) -> tuple[PeerPorts, bool]:
+    """Return the nodes at all addresses of `contacts`, and whether one has data. Unless so, all have answered.
 
     Raises:
         InvalidRequest, Unavailable: as for `Bootstrap.run`.
@@ -53,7 +53,8 @@ async def find_nodes(ports: PeerPorts, contacts: Sequence[Address], timeout_s: f
                 elif found.setdefault(answer.node, answer).peer_address != answer.peer_address:
                     raise InvalidRequest(f"{_NOTHING}: two nodes have the name {answer.node}; give each its own")
         if not silent or _holders(found):
-            return ports.at({name: Address.of(found[name].peer_address) for name in sorted(found)})
+            nodes = {name: Address.of(found[name].peer_address) for name in sorted(found)}
+            return ports.at(nodes), bool(_holders(found))
         if asyncio.get_running_loop().time() >= end_s:
             raise Unavailable(f"{_NOTHING}: not all nodes have answered in {timeout_s:g} s ({'; '.join(silent)})")
         await asyncio.sleep(_POLL_SECONDS)

@@ -153,7 +153,7 @@ def test_embedded_nodes_with_one_name_and_one_certificate_wait_and_create_a_clus
     assert not list(site.root.glob("n*/identity*"))
     assert run(*words, "--yes").stdout.startswith("created")
     eventually(lambda: all(map(serves, nodes)))
-    assert run(*words, "--yes").stdout.startswith("the cluster exists")
+    assert run(*words).stdout.startswith("the cluster exists")
 
 
 @pytest.mark.parametrize(
