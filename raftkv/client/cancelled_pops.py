@@ -16,7 +16,7 @@ from time import monotonic
 from typing import Any, Final
 
 from raftkv.client import outside_writes
-from raftkv.client.aio import PATIENCE_S, AsyncClient, AsyncPool
+from raftkv.client.aio import PUT_BACK_WAIT_S, AsyncClient, AsyncPool
 from raftkv.client.command import AnyCommand
 from raftkv.client.pipeline import raise_error, unwrap_transaction
 from raftkv.client.protocol import CLOSED, Broken, Effect, Exchange, Outcome, Slot, Via
@@ -62,12 +62,12 @@ async def pop(
 
 
 async def in_background(client: AsyncClient[bytes], putting_back: Coroutine[Any, Any, None], key: bytes) -> None:
-    """Run `putting_back` in a task that outlives the cancelled caller, and wait for it for `PATIENCE_S` at most."""
+    """Run `putting_back` in a task that outlives the cancelled caller, and wait for it for `PUT_BACK_WAIT_S` at most."""
     task = asyncio.create_task(_log_failure(putting_back, key), context=Context())
     _running.add(task)
     task.add_done_callback(_running.discard)
     client._pool.close_after(task)
-    await asyncio.wait([task], timeout=PATIENCE_S)
+    await asyncio.wait([task], timeout=PUT_BACK_WAIT_S)
 
 
 async def _log_failure(putting_back: Coroutine[Any, Any, None], key: bytes) -> None:

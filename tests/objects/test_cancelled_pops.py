@@ -48,7 +48,7 @@ async def cancel_once_sent(popping, until=None):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(_Connection, "do", do_and_stall)
-        patch.setattr(cancelled_pops, "PATIENCE_S", 0)
+        patch.setattr(cancelled_pops, "PUT_BACK_WAIT_S", 0)
         task = asyncio.create_task(popping)
         await sent.wait()
         if until is not None:
@@ -131,7 +131,7 @@ def test_the_end_of_a_block_waits_for_a_pop_that_was_cancelled_and_not_awaited(
 
     monkeypatch.setattr(_Connection, "do", do_and_stall)
     for module in (cancelled_pops, aio_client):
-        monkeypatch.setattr(module, "PATIENCE_S", DEADLINE_SECONDS)
+        monkeypatch.setattr(module, "PUT_BACK_WAIT_S", DEADLINE_SECONDS)
     where = node_at(tmp_path) if is_embedded else raftkv.connect_async(node.url)
     asyncio.run(main())
     with where if is_embedded else nullcontext(node) as reader:
@@ -157,7 +157,7 @@ def test_consumers_that_run_on_at_the_end_of_a_block_are_refused_and_lose_nothin
         assert all(consumer.done() for consumer in consumers)
         assert {type(consumer.exception()) for consumer in consumers} == {raftkv.Unavailable}
 
-    monkeypatch.setattr(aio_client, "PATIENCE_S", DEADLINE_SECONDS)
+    monkeypatch.setattr(aio_client, "PUT_BACK_WAIT_S", DEADLINE_SECONDS)
     asyncio.run(main())
     assert len(taken) + node.client.llen(name) == count + 1
 
