@@ -31,10 +31,10 @@ def test_a_cause_is_given_once(reason, known, cause):
 
 @pytest.fixture
 def url():
-    """That of a port that accepts no connection."""
+    """That of a port that accepts no connection. A much shorter timeout could pass before the first attempt."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
-        yield f"raftkv://127.0.0.1:{bound.getsockname()[1]}?timeout=0.01"
+        yield f"raftkv://127.0.0.1:{bound.getsockname()[1]}?timeout=0.3"
 
 
 @pytest.mark.parametrize(
