@@ -6,7 +6,8 @@
 ``console`` each command after a dollar sign runs in a shell, and prints the lines below it
 ==========  ==========================================================================================
 
-Blocks of any other kind, such as ``py``, ``sh`` and ``text``, do not run.
+Blocks of any other kind, such as ``py``, ``sh`` and ``text``, do not run. A comment that begins with the line
+``<!--python`` is a ``python`` block that readers do not see.
 """
 
 import ast
@@ -19,6 +20,7 @@ import types
 from pathlib import Path
 
 BLOCK = re.compile(r"(?ms)^ *```(pycon|python|console)\n(.*?)^ *```$")
+HIDDEN = re.compile(r"(?ms)^<!--python\n(.*?)^-->$")
 FLAGS = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE | doctest.FAIL_FAST
 
 
@@ -42,7 +44,7 @@ def examples_in(kind, code):
 
 def run(page):
     """Return whether each example has printed what the page shows."""
-    text, examples = page.read_text(encoding="utf-8"), []
+    text, examples = HIDDEN.sub(r"```python\n\1```", page.read_text(encoding="utf-8")), []
     for block in BLOCK.finditer(text):
         for example in examples_in(block[1], textwrap.dedent(block[2])):
             example.lineno += text.count("\n", 0, block.start(2))
