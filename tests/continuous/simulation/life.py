@@ -23,6 +23,8 @@ from tests.continuous.simulation.store import Store
 _SIMULATED = (
     "raftkv.admin.backup.",
     "raftkv.backup.continuous.",
+    "raftkv.backup.restore.",
+    "raftkv.backup.upload.",
     "raftkv.server.backup.",
     "raftkv.backup.full.requests",
     "raftkv.backup.full.watchdog",
