@@ -239,10 +239,10 @@ def call_what_floats_definite(patch: pytest.MonkeyPatch) -> None:
     """At the end of its time a write that was sent is told not to have happened."""
     end = Call.time_out
 
-    def faulty(self: Call, reason: str) -> None:
+    def faulty(self: Call, reason: str, timeout_s=None) -> None:
         for item in self._items:
             item.in_flight = False
-        end(self, reason)
+        end(self, reason, timeout_s)
 
     patch.setattr(Call, "time_out", faulty)
 
