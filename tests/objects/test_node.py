@@ -176,7 +176,7 @@ def test_without_a_majority_the_start_ends(make_node: MakeNode) -> None:
     ports = Ports.free(3)
     members = {f"n{number}": f"{HOST}:{port}" for number, port in enumerate(ports.peer, 1)}
     node = make_node(peer=members["n1"], cluster=members, timeout=1.0)
-    with pytest.raises(raftkv.Unavailable, match="no majority"):
+    with pytest.raises(raftkv.Unavailable, match=r"has no leader.*a majority of the voters"):
         node.start()
     with pytest.raises(raftkv.Unavailable, match="is not running"):
         _ = node.client
