@@ -51,7 +51,7 @@ def _shard(site, *words):
 
 def _write(site, value):
     for hosts, key in ((site.voters, HOME_KEY), (site.standbys, CHILD_KEY)):
-        assert site.wait(lambda hosts=hosts, key=key: site.call(hosts[0], "SET", key, value))
+        assert site.wait(lambda hosts=hosts, key=key: _call(site, hosts, "SET", key, value))
         is_backed_up = site.wait(lambda hosts=hosts: site.call(hosts[0], "RAFTKV.WAITBACKUP", "3000"), 20)
         _require(site, is_backed_up, "the backup is not confirmed")
 
@@ -64,7 +64,12 @@ def _recover(site, hosts, *words):
 
 def _resume(site, value):
     _shard(site, "resume")
-    for host, key in ((site.voters[0], HOME_KEY), (site.standbys[0], CHILD_KEY)):
-        if site.wait(lambda host=host, key=key: site.call(host, "GET", key), 20) != value.encode():
+    for hosts, key in ((site.voters, HOME_KEY), (site.standbys, CHILD_KEY)):
+        if site.wait(lambda hosts=hosts, key=key: _call(site, hosts, "GET", key), 20) != value.encode():
             site.history.violate(rules.KEEPS_WRITES, f"{key} is not {value}")
     site.pause(0)
+
+
+def _call(site, hosts, *words):
+    """Return the reply of the group's leader, to which the followers redirect."""
+    return next(filter(None, (site.call(host, *words) for host in hosts)), None)
