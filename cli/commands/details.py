@@ -112,9 +112,10 @@ again: repeated and concurrent runs are harmless. Without --config, the only gua
 --backup-to.
 
 WITH --join. A host name may list only some instances, so confirm the nodes only if the service has never had a cluster.
-With TLS, one certificate for that name serves all peer ports. To list the nodes yourself in that case, give both
---cluster and --join. If an interrupted run has given a node another list of members, restart that node. A node refuses
-to start with `join` in a directory that has only ever been alone.
+Like Consul's bootstrap_expect, the command cannot see a cluster that none of these nodes can find. With TLS, one
+certificate for that name serves all peer ports. To list the nodes yourself in that case, give both --cluster and
+--join. If an interrupted run has given a node another list of members, restart that node. A node refuses to start with
+`join` in a directory that has only ever been alone.
 
 CLUSTERS THAT CREATE THEMSELVES. An empty node creates a cluster automatically if it has `cluster`, together with "new"
 or restore_if_empty. While a member has such settings, the leader refuses to add a node with a disk that the member's

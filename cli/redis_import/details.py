@@ -21,9 +21,9 @@ The import lists these things, continues without them, and exits with 1:
     replica's old data is copied.
 
 Without --follow, the exit code is also 1 if a list changed during each of three attempts to read it. The last copy of
-that list is kept, and may lack or repeat elements. Other writes during the import normally give exit code 1 too. They
-give only a note if the source is a replica or URL names one database, because Redis's count of writes includes other
-databases and a replica's deletions of expired keys.
+that list is kept, and may lack or repeat elements. The import may miss other writes, as any SCAN may, and they normally
+give exit code 1 too. They give only a note if the source is a replica or URL names one database, because Redis's count
+of writes includes other databases and a replica's deletions of expired keys.
 
 Users, settings, cached scripts and a stream's IDMP state are neither copied nor reported. The idle times of consumers
 may start again. Entries that XNACK has released become pending for an extra consumer with an empty name, and other
