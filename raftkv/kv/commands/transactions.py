@@ -4,8 +4,8 @@
 * If a watched key has changed in any way since its revision was read, nothing is applied. A key that was created and
   deleted again has changed. So has a missing key of which that is no longer known (`kv.deletions`).
 * A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.cost_limits`)
-  is rolled back completely. So is one that has no room for the reply to a write, which may hold a popped value.
-* Transactions do not nest.
+  is rolled back completely. So is one that has no room for the reply to a write, which may hold a popped value, or that
+  writes after a read whose reply was omitted, because that write may remove the value. * Transactions do not nest.
 
 The router keeps each connection's queued commands and watches (`router.frontend.transactions`). That state is lost
 with the connection, so client libraries hold it themselves and send a transaction as a single request::
@@ -83,9 +83,14 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
         changes.begin_transaction()
         replies: list[Reply] = []
         size = found = 0
+        has_omitted = False
         for command in self.members(changes.version):
+            if has_omitted and command.kind is Kind.WRITE and changes.rules.refuses_writes_after_omitted_replies:
+                changes.undo_transaction()
+                return REPLIES_TOO_LARGE
             if found > _SKIP_READS_FACTOR * MAX_REPLY_BYTES and command.kind is Kind.READ and not command.guard:
                 replies.append(REPLY_OMITTED)
+                has_omitted = True
                 continue
             reply = apply_one(command, changes)
             if changes.budget.has_refused(reply) or (command.guard and isinstance(reply, Failure)):
@@ -97,7 +102,7 @@ class Transaction(Write, frozen=True, array_like=True, gc=False, tag=170):
                 if command.kind is Kind.WRITE and changes.rules.undoes_unanswered_writes:
                     changes.undo_transaction()
                     return REPLIES_TOO_LARGE
-                reply, reply_size = REPLY_OMITTED, _SMALL_BYTES
+                reply, reply_size, has_omitted = REPLY_OMITTED, _SMALL_BYTES, True
             replies.append(reply)
             size += reply_size
         changes.end_transaction()

@@ -293,9 +293,31 @@ def test_a_transaction_compares_no_long_names_with_long_patterns(monkeypatch) ->
 
 
 def test_the_replies_take_a_bounded_amount_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When they would take more, large ones are left out, and reads are not even done; every write is, and small replies are given."""
+    """Large replies to reads are omitted. The writes before those reads are applied, and small replies are given."""
     monkeypatch.setattr(transactions, "MAX_REPLY_BYTES", 300)
     client = Client()
+    client.write([b"set", b"large", b"x" * 200])
+    [replies] = client.do(transaction("get large", "incr n", "get large", "get n"))
+    assert replies == [b"x" * 200, 1, REPLY_OMITTED, b"1"]
+    assert client.read("get n") == b"1"
+
+
+def test_a_transaction_that_writes_after_an_omitted_reply_has_no_effect() -> None:
+    """The write may remove the only copy of what the read has found."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(transactions, "MAX_REPLY_BYTES", 300)
+        client, job = Client(), "j" * 200
+        client.write(f"set first {job}", f"set k {job}", f"rpush q {job}", f"hset h f {job}")
+        for take in (("get k", "del k"), ("get k", "set k 0"), ("lrange q 0 0", "ltrim q 1 -1"), ("hvals h", "del h")):
+            assert client.do(transaction("get first", "del first", *take)) == [REPLIES_TOO_LARGE]
+        left = [client.read(request) for request in ("strlen first", "strlen k", "llen q", "hlen h")]
+        assert left == [200, 200, 1, 1]
+
+
+def test_version_9_writes_after_an_omitted_reply(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its rules are frozen."""
+    monkeypatch.setattr(transactions, "MAX_REPLY_BYTES", 300)
+    client = Client(version=9)
     client.write([b"set", b"large", b"x" * 200])
     [replies] = client.do(
         transaction(
