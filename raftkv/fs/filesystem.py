@@ -435,10 +435,10 @@ class FileSystem(AbstractFileSystem, metaclass=_CachedByUrl):  # type: ignore[mi
         ``fsspec.open``, pandas or ``contextlib.closing``. If the exception comes from ``sys.exit()`` or the closing of
         a generator, there is also a warning.
 
-        Any other ``close()`` commits the file, even in a ``finally`` clause or from a wrapper such as
-        ``io.TextIOWrapper``. To drop a binary file, call its ``discard()``. ``simplecache::`` uploads its local copy
-        even after an exception. To be sure that an exception keeps the old file, whatever a library closes, write in a
-        `transaction`.
+        As with a local file, any other ``close()`` commits the file, even in a ``finally`` clause or from a wrapper
+        such as ``io.TextIOWrapper``. To drop a binary file, call its ``discard()``. ``simplecache::`` uploads its local
+        copy even after an exception. To be sure that an exception keeps the old file, whatever a library closes, write
+        in a `transaction`.
 
         **A file that you never close** is committed when Python collects it, or when the program ends. So
         ``json.dump(x, fs.open(path, "w"))`` works. If that commit fails, the next operation raises `OSError`. If no

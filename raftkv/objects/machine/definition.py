@@ -112,7 +112,7 @@ def query[Function: Callable[..., Any]](function: Function, /) -> Function:
     raftkv checks a query's first call for changes, and then every nth call if the serialised state has n KiB. With
     ``check=True``, or once you have imported `raftkv.testing`, every call is checked. A change by an unchecked call is
     rolled back before the state is next compared or saved. Until then your process sees the change, and a command whose
-    result depends on the change stops the other programs.
+    result depends on the change stops the other programs. PySyncObj does not notice such a change either.
     """
     setattr(function, _MARK, Mark(function.__name__))
     return function
@@ -172,8 +172,9 @@ class MachineBase:
         a container would change its kind is refused.
 
         A Struct with ``omit_defaults=True`` is saved without the fields that have their default. If you change a
-        default, those records get the new default. raftkv logs ``default_changed``, unless fields or types change in
-        the same release. If the state also has a set, you may get `UnknownFormat` instead, and need a migration.
+        default, those records get the new default, as always in msgspec. raftkv logs ``default_changed``, unless fields
+        or types change in the same release. If the state also has a set, you may get `UnknownFormat` instead, and need
+        a migration.
 
         **State without declared types.** If an annotation would not restore a value, such as a decimal in a bare
         ``dict``, raftkv saves a *typed snapshot*, which also stores the value's type. Typed snapshots are much slower
