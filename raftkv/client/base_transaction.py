@@ -54,8 +54,8 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         """The result of each queued command, available after the block. It is empty if objects took part."""
 
     def run(self, command: AnyCommand) -> Any:
-        """Queue `command` and return self. Raises `InvalidRequest` outside the block, where it might never be sent."""
-        if self._active is None:
+        """Queue `command` and return self. A write raises `InvalidRequest` outside the block, where it might be lost."""
+        if self._active is None and not self._pool.core.with_kind(command).kind.harmless:
             raise InvalidRequest(f"the transaction has ended or has not begun; queue {command.name} inside its block")
         return super().run(command)
 

@@ -119,6 +119,15 @@ def test_a_write_that_nothing_would_send_is_refused(cluster, tasks):
         raftkv.Lock(client.pipeline(), "unsent")
 
 
+def test_a_read_may_be_queued_before_the_block_of_its_transaction(cluster):
+    transaction = cluster.client.transaction().exists("early")
+    with pytest.raises(raftkv.InvalidRequest, match="has not begun"):
+        transaction.set("early", 1)
+    with transaction:
+        transaction.incr("early")
+    assert transaction.results == [0, 1]
+
+
 def test_a_pipeline_may_discard_reads_and_the_writes_of_a_failed_block(cluster):
     with cluster.client.pipeline() as pipeline:
         pipeline.set("unsent", 1).take()
