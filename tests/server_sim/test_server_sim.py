@@ -5,6 +5,8 @@ import re
 import shlex
 import subprocess
 import sys
+import threading
+from concurrent.futures import Future
 
 import pytest
 
@@ -153,6 +155,18 @@ def test_a_seed_repeats_exactly_and_reads_no_real_clock():
     checked, plain = simulate("--script", script, "--verbose", "--twice"), simulate("--script", script, "--verbose")
     assert checked.returncode == 0, checked.stdout + checked.stderr
     assert log_of(checked) == log_of(plain) != log_of(simulate("--script", script, "--verbose", "--first", 2))
+
+
+def iterate_over_sets(patch):
+    for kind in threading.Thread, Future:
+        created = [kind() for _ in range(20)]
+        assert list(set(created)) == created
+
+
+@pytest.mark.long
+def test_no_address_decides_the_order_of_a_set_of_threads_or_futures():
+    done = simulate("--script", "install n1", "--mutant", f"{__name__}:{iterate_over_sets.__name__}")
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.long

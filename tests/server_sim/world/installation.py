@@ -56,6 +56,7 @@ def install():
 
     from raftkv.net import resolver
     from raftkv.server import settings
+    from raftkv.server.client_connection import ClientConnection
     from raftkv.server.startup import data_directory
     from raftkv.storage.disk import Fingerprint, OsDisk
 
@@ -63,6 +64,7 @@ def install():
     _replace(data_directory.WAL_SETTINGS, data_directory.WalSettings(segment_bytes=disks.SEGMENT_BYTES))
     settings.get_type_hints = functools.cache(typing.get_type_hints)  # a fiftieth of a run otherwise
     OsDisk.fingerprint = lambda disk, path: Fingerprint(*disks.change_time_and_inode(disk.root / path))
+    threads.hash_in_order(ClientConnection)
     _record_answers()
     _compact_before_checkpoints()
 

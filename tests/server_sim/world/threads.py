@@ -1,9 +1,10 @@
 """Makes `threading` and `queue` work on fibers, so that the real WAL writer and thread pools run."""
 
 import _threading_local
-import concurrent.futures.thread  # noqa: F401 # its module-level locks must be real
+import concurrent.futures.thread  # its module-level locks must be real
 import queue
 import threading
+from itertools import count
 
 import greenlet
 
@@ -50,6 +51,18 @@ def _current_thread():
     return getattr(greenlet.getcurrent(), "thread", None) or threading.main_thread()
 
 
+def hash_in_order(kind):
+    """Keep addresses from deciding the order of a set of `kind`, such as the threads that a pool joins."""
+    numbers = count()
+
+    def number(instance):
+        if "_number_in_simulation" not in vars(instance):
+            instance._number_in_simulation = next(numbers)
+        return instance._number_in_simulation
+
+    kind.__hash__ = number
+
+
 def install():
     main_id = threading.get_ident()  # under any other id, the main thread would wait for itself at exit
     threading.get_ident = lambda: id(fiber) if isinstance(fiber := greenlet.getcurrent(), Fiber) else main_id
@@ -61,3 +74,5 @@ def install():
     threading.Thread.is_alive = lambda thread: hasattr(thread, "ended") and not thread.ended.is_set()
     threading.Thread.join = lambda thread, timeout=None: thread.ended.wait(timeout)
     queue.SimpleQueue = queue._PySimpleQueue
+    hash_in_order(threading.Thread)
+    hash_in_order(concurrent.futures.Future)
