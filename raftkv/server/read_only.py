@@ -3,6 +3,7 @@
 Invariants:
 
 - The original is never written, and no node can start there while the copy exists.
+- The copy has the node's whole log applied, like a recovery from that directory.
 - The copy knows no other member and no backup location, so its node dials nothing.
 - Its clock stands at the last entry, so no key, lease or lock expires.
 - Its only user may not write, also in transactions and scripts. That user can still start a change feed, which an index
@@ -51,7 +52,7 @@ def readable_copy(original: Path, settings: NodeSettings, events: EventLogger) -
 
     Raises:
         InvalidSettings: `original` is not the directory of a node, or belongs to a sharded cluster.
-        StorageError: it is unusable, or its node is running.
+        StorageError: it is unusable, the end of its log is unreadable, or its node is running.
     """
     try:
         disk, identity = copy_of_node(original)
@@ -65,7 +66,7 @@ def readable_copy(original: Path, settings: NodeSettings, events: EventLogger) -
     with disk.destroyed_on_error():
         member = Member(settings.name, random_incarnation(), str(settings.peer_address))
         with open_survivor(disk, identity, events) as data:
-            begin = _apply_committed(data, original, Configuration((member,), (member.id,)), events)
+            begin = _apply_log(data, original, Configuration((member,), (member.id,)), events)
             users = _detach(data.state.store, begin)
             data.state.flush()
         for name in set(disk.list("")) - {STATE_PATH, LOCK_PATH}:
@@ -78,14 +79,18 @@ def readable_copy(original: Path, settings: NodeSettings, events: EventLogger) -
     return disk
 
 
-def _apply_committed(
-    data: SurvivorData, original: Path, configuration: Configuration, events: EventLogger
-) -> SnapshotMeta:
-    """Apply the entries that the node knew to be committed. Whatever the only voter has logged is committed."""
+def _apply_log(data: SurvivorData, original: Path, configuration: Configuration, events: EventLogger) -> SnapshotMeta:
+    """Apply the whole log. The stored commit index lags, so acknowledged writes may follow it."""
     stored, machine = data.stored, data.machine
     if stored.fenced is not None:
         raise Corrupt(f"{original} has no usable state ({stored.fenced}); read the directory of another node")
-    last = stored.last.index if is_only_voter(data.configuration, data.identity.node) else stored.committed
+    last = stored.last.index
+    if (stored.suspect or 0) > last:
+        raise Corrupt(
+            f"the end of the log in {original} was unreadable after a crash, so acknowledged writes may be missing. "
+            "Read the directory of another node, or accept the loss: copy the directory, run `raftkv recover "
+            "--data-dir COPY --ignore-backup`, and read the copy"
+        )
     if not last:
         raise InvalidSettings(f"{original} holds no data yet; read the directory of another node")
     data.apply(machine, last, lambda done, total: None)
@@ -93,9 +98,9 @@ def _apply_committed(
         raise InvalidSettings(
             f"{original} belongs to a sharded cluster, whose nodes cannot be read offline; use `raftkv backup export`"
         )
-    if following := max(stored.last.index, stored.suspect or 0) - last:
-        reason = "the node did not know whether these entries were committed, so acknowledged writes may be missing"
-        events.warning("entries_not_shown", directory=str(original), count=following, reason=reason)
+    if last > stored.committed and not is_only_voter(data.configuration, data.identity.node):
+        reason = "the node did not record whether its last entries were committed; they are shown, as after a recovery"
+        events.warning("unconfirmed_entries", directory=str(original), count=last - stored.committed, reason=reason)
     return SnapshotMeta(last, machine.applied_term, configuration)
 
 

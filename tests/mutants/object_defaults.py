@@ -3,12 +3,13 @@
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import msgspec
 import pytest
 
 from raftkv import Node, ReplicatedDict
 from raftkv.objects import dict_index, set_aside
 from raftkv.raft.types import EntryId
-from raftkv.server import server
+from raftkv.server import read_only, server
 from raftkv.storage.wal.wal import Wal
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
@@ -79,3 +80,21 @@ def a_read_only_node_refuses_writes() -> None:
 def a_read_only_node_trusts_its_program(patch: pytest.MonkeyPatch) -> None:
     """The program's writes are acknowledged, and vanish with the copy."""
     patch.setattr(server, "freeze", lambda node, clients: None)
+
+
+def a_read_only_node_refuses_a_partial_log() -> None:
+    with TemporaryDirectory() as place, pytest.MonkeyPatch.context() as patch:
+        stopped = test_read_only.write_stopped_node(Path(place, "data"))
+        test_read_only.test_a_log_that_may_have_lost_its_end_is_refused(stopped, Path(place), patch)
+
+
+@plant("reader-whole-log", by=Checks((a_read_only_node_refuses_a_partial_log,), "DID NOT RAISE"))
+def a_read_only_node_overlooks_an_unreadable_end(patch: pytest.MonkeyPatch) -> None:
+    """It shows a value that an acknowledged write may have replaced."""
+    apply_log = read_only._apply_log
+
+    def overlook(data, *others):
+        data.stored = msgspec.structs.replace(data.stored, suspect=None)
+        return apply_log(data, *others)
+
+    patch.setattr(read_only, "_apply_log", overlook)

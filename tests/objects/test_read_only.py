@@ -135,20 +135,35 @@ def test_an_index_works_and_a_watch_ends_after_its_initial_items(reader):
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_only_voter", [True, False])
-def test_only_entries_that_are_known_to_be_committed_are_shown(make_node, tmp_path, monkeypatch, is_only_voter):
+def test_a_write_after_the_stored_commit_index_is_shown(make_node, tmp_path, monkeypatch, is_only_voter):
     """The log of a killed node does not record the commit of its last entry."""
-    make_node(client=None).start().client.set("last", "value")
+    client = make_node(client=None).start().client
+    client.set("last", "overwritten")
+    client.set("last", "acknowledged")
     shutil.copytree(tmp_path / "data", tmp_path / "killed")
     monkeypatch.setattr(read_only, "is_only_voter", lambda *arguments: is_only_voter)
-    stored_state = survivor.stored_state
-    monkeypatch.setattr(survivor, "stored_state", lambda *given: without_last_commit(stored_state(*given)))
+    change_stored(monkeypatch, committed=-1)
     with capture_logs() as logs, Node(tmp_path / "killed", read_only=True) as node:
-        assert node.client.exists("last") == is_only_voter
-    assert [event["count"] for event in logs if event["event"] == "entries_not_shown"] == [1] * (not is_only_voter)
+        assert node.client.execute("GET", "last") == b"acknowledged"
+    assert [event["count"] for event in logs if event["event"] == "unconfirmed_entries"] == [1] * (not is_only_voter)
 
 
-def without_last_commit(stored):
-    return msgspec.structs.replace(stored, committed=stored.last.index - 1)
+def test_a_log_that_may_have_lost_its_end_is_refused(stopped, tmp_path, monkeypatch):
+    copy = shutil.copytree(stopped, tmp_path / "copy")
+    change_stored(monkeypatch, suspect=1)
+    with pytest.raises(raftkv.Corrupt, match="recover --data-dir"), Node(copy, read_only=True):
+        pass
+
+
+def change_stored(monkeypatch, **offsets):
+    """Set these indexes of a stopped node, relative to its last entry."""
+    stored_state = survivor.stored_state
+
+    def changed(*given):
+        stored = stored_state(*given)
+        return msgspec.structs.replace(stored, **{name: stored.last.index + by for name, by in offsets.items()})
+
+    monkeypatch.setattr(survivor, "stored_state", changed)
 
 
 @pytest.mark.long
