@@ -46,7 +46,7 @@ def health(admin: Admin, timeout: float, as_json: bool) -> None:
     degraded, with exit code 0. In a sharded cluster, every group must pass. The groups must also reach each other,
     agree on their users and shared settings, and all have fresh scheduled backups if one has.
 
-    With the setting voters, a stopped member without a vote is no trouble while the cluster has all its voters.
+    With the setting voters, a stopped learner is no trouble while the cluster has all its voters. A stopped standby is.
     """
     result = health_of(admin, timeout)
     if as_json:

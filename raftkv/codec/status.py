@@ -339,8 +339,8 @@ class ClusterStatus(Struct, frozen=True):
         return len(self.counting_voters) - (len(self.voters) // 2 + 1)
 
     def is_dispensable(self, node: NodeStatus) -> bool:
-        """Return whether `node` has stopped without a vote, while the cluster has all the voters that it keeps."""
-        has_stopped = node.role == "unreachable" and node.membership != "voter"
+        """Return whether `node` is a stopped learner, while the cluster has all the voters that it keeps."""
+        has_stopped = node.role == "unreachable" and node.membership == "learner"
         return has_stopped and 0 < self.kept_voters <= len(self.counting_voters)
 
     def node(self, name: str) -> NodeStatus:

@@ -119,10 +119,15 @@ def test_a_follower_that_reaches_only_its_leader_reports_no_outage(show, tab):
     assert (tab.texts("#health"), tab.texts("#notices p")) == (["Degraded"], [])
 
 
-@pytest.mark.parametrize(("kept_voters", "health"), [(3, "Healthy"), (0, "Degraded"), (5, "Degraded")])
-def test_a_stopped_learner_is_no_fault_while_the_cluster_has_the_voters_that_it_keeps(show, tab, kept_voters, health):
+@pytest.mark.parametrize(
+    ("membership", "kept_voters", "health"),
+    [("learner", 3, "Healthy"), ("learner", 0, "Degraded"), ("learner", 5, "Degraded"), ("standby", 3, "Degraded")],
+)
+def test_a_stopped_learner_is_no_fault_while_the_cluster_has_the_voters_that_it_keeps(
+    show, tab, membership, kept_voters, health
+):
     nodes = recording()["status"]["nodes"]
-    former = nodes[0] | {"name": "former", "role": "unreachable", "membership": "learner"}
+    former = nodes[0] | {"name": "former", "role": "unreachable", "membership": membership}
     show(status={"nodes": [*nodes, former], "kept_voters": kept_voters})
     assert tab.texts("#health") == [health]
 

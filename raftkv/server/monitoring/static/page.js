@@ -146,8 +146,8 @@ function noticesOf(overview) {
   ];
 }
 
-// A cluster that has all the voters that it keeps does not miss a member without a vote.
-const isNeeded = (node, voters, { kept_voters }) => node.membership === "voter" || !kept_voters || voters < kept_voters;
+// A cluster that has all the voters that it keeps does not miss a learner.
+const isNeeded = (node, voters, { kept_voters }) => node.membership !== "learner" || !kept_voters || voters < kept_voters;
 
 function healthOf(overview) {
   const { status, voters, voters_counting, failures_tolerated } = overview;
