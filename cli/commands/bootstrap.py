@@ -67,7 +67,8 @@ def bootstrap(
 
     Servers and embedded nodes with the settings join and voters become the initial members that --join or --cluster
     names. It needs exactly that many. If a name leads to several nodes, the command asks you to confirm them. It needs
-    --again if the setting join of a node also leads to others, because a silent one may have the data.
+    --again if the setting join of a node also leads to others, because a silent one may have the data. It also
+    needs --again if such a node finds a backup in its own backup_to, or cannot list that location.
 
     \b
     Examples:
@@ -117,16 +118,14 @@ def _delete(marker: Path | None) -> None:
 
 def _check_backups(backup_to: str | None, reporter: TerminalReporter) -> None:
     """The operator's machine may have no access to the store, so a failure is only a warning."""
-    from raftkv.backup.continuous.catalog import short_id
-    from raftkv.backup.stores.location import reported
+    from raftkv.backup.continuous.catalog import has_backups
     from raftkv_cli.config.backup_location import open_location
 
     if backup_to is None:
         return
     try:
         location = open_location(backup_to, "backup_to", reporter.warn)
-        with reported(location, "list"):
-            has_backup = any(map(short_id, location.names()))
+        has_backup = has_backups(location)
     except (BackupError, InvalidSettings) as error:
         reporter.warn(f"cannot check that backup_to holds no backup of an earlier cluster: {error}")
         return

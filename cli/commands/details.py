@@ -109,7 +109,7 @@ same holds if a node has data but its cluster has no leader. The command also wa
 for a standby with data to dial the nodes. If one does, the command fails even with --again, and you should run `raftkv
 recover`. Exit code 3 means that the nodes were told to create the cluster, but have no leader yet. Run the command
 again: repeated and concurrent runs are harmless. Without --config, the only guard against a second cluster is
---backup-to.
+a backup in --backup-to, or in the backup_to of a node with join.
 
 WITH --join. A host name may list only some instances, so confirm the nodes only if the service has never had a cluster.
 Like Consul's bootstrap_expect, the command cannot see a cluster that none of these nodes can find. With TLS, one

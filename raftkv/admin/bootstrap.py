@@ -75,7 +75,8 @@ class Bootstrap:
         Args:
             timeout_s: how long to wait for all nodes to answer, and then for the leader.
             confirm: called just before the first release. It raises to prevent it.
-            again: go on although the setting `join` of a node also leads to nodes that are silent or empty.
+            again: go on although the setting `join` of a node also leads to nodes that are silent or empty, or the
+                `backup_to` of such a node holds a backup.
 
         Raises:
             InvalidRequest: a node refuses the credentials, has another name or list, or was dialed by a node with data.

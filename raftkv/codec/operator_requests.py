@@ -222,7 +222,7 @@ class LeaderAnswer(Reply, frozen=True, tag=97):
 class CheckBootstrap(Request, frozen=True, tag=100):
     """Asks whether a node with `join` and `voters` could create a cluster with `members`, by name and peer address.
 
-    With `again`, its `join` may also lead to nodes that are silent or empty.
+    With `again`, its `join` may also lead to nodes that are silent or empty, and its `backup_to` may hold a backup.
     """
 
     members: dict[str, str]

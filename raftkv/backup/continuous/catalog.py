@@ -32,6 +32,12 @@ def has_logs(location: Location) -> bool:
         return shows_logs(location.names())
 
 
+def has_backups(location: Location) -> bool:
+    """Return whether a cluster has put a log or a scheduled backup into `location`. Raises `BackupError`."""
+    with reported(location, "list"):
+        return any(map(short_id, location.names()))
+
+
 def shows_logs(names: list[str]) -> bool:
     """Like `has_logs`, for a location with the entries `names`."""
     return MANIFEST_FILE not in names and any(map(LOG_NAME.match, names))

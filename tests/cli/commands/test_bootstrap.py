@@ -156,6 +156,28 @@ def test_embedded_nodes_with_one_name_and_one_certificate_wait_and_create_a_clus
     assert run(*words).stdout.startswith("the cluster exists")
 
 
+@pytest.mark.long
+def test_a_node_with_join_refuses_while_its_own_location_may_hold_a_backup(site):
+    """The name may list only newcomers, while their cluster runs elsewhere."""
+    backups, peers = site.root / "backups", {name: site.peers[name] for name in ("n1", "n2", "n3")}
+    join, secret = ",".join(map(str, peers.values())), ("--secret-file", site.root / "secret")
+    backups.mkdir()
+    nodes = [site.node(name, join=join, voters=3, backup_to=backups).start(serving=False) for name in peers]
+    (backups / "raftkv-log-01234567-89abcdef").mkdir()
+    for options in ("--join", join), ("--cluster", ",".join(f"{name}={peer}" for name, peer in peers.items())):
+        refused = run("bootstrap", *options, *secret)
+        assert (refused.exit_code, "holds a backup, so" in refused.stderr) == (1, True)
+    shutil.rmtree(backups)
+    backups.symlink_to(backups)
+    refused = run("bootstrap", "--join", join, *secret)
+    assert (refused.exit_code, "n1 cannot check" in refused.stderr) == (1, True)
+    assert not list(site.root.glob("n*/identity*"))
+    backups.unlink()
+    (backups / "raftkv-log-01234567-89abcdef").mkdir(parents=True)
+    assert run("bootstrap", "--join", join, *secret, "--again").stdout.startswith("created")
+    eventually(lambda: all(map(serves, nodes)))
+
+
 @pytest.mark.parametrize(
     ("options", "state"),
     [
