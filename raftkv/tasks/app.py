@@ -458,6 +458,9 @@ class AsyncTasks(TasksOperations, Asynchronous):
 
         ``job.now`` would block that loop, so use ``await client.now()``. If the application cancels a task's coroutine,
         as by cancelling all of `asyncio.all_tasks`, that counts as a crash and uses no retry.
+
+        If the loop runs in the main thread, `SystemExit` or `KeyboardInterrupt` in such a task ends the program, as in
+        any asyncio task, because a signal handler may have raised it. That also counts as a crash.
         """
         from raftkv.tasks import in_process
 

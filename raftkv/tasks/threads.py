@@ -65,7 +65,7 @@ class LoopRunner:
         self.latest: Future[Any] | None = None
         """The outcome of the last coroutine."""
         self.was_cancelled = False
-        """Whether a request to cancel that one has ended it."""
+        """Whether that one was ended by a request to cancel it, or by the program's exit."""
         self._loop, self._process = loop, os.getpid()
         self._task: asyncio.Task[None] | None = None
         self._is_stopped = False
@@ -75,7 +75,7 @@ class LoopRunner:
         return self.submit(work, context).result()
 
     def submit[Result](self, work: Coroutine[Any, Any, Result], context: Context | None) -> Future[Result]:
-        """Start `work`."""
+        """Start `work`. On the main thread, `SystemExit` and `KeyboardInterrupt` may come from a signal, so they pass."""
         done: Future[Result] = Future()
 
         async def report() -> None:
@@ -83,16 +83,22 @@ class LoopRunner:
                 self._task.remove_done_callback(never_started)  # it would cost another iteration of the loop
             try:
                 done.set_result(await work)
-            except BaseException as error:  # SystemExit would stop the loop
+            except BaseException as error:
+                is_main = threading.current_thread() is threading.main_thread()
+                if is_main and isinstance(error, SystemExit | KeyboardInterrupt) and self._task is not None:
+                    self._task.add_done_callback(asyncio.Task.exception)  # or asyncio would log it as never retrieved
+                    fail(asyncio.CancelledError(), is_exit=True)
+                    raise
                 fail(error)
-            if os.getpid() != self._process:  # it forked, and its child returned too
-                os._exit(0)
+            finally:
+                if os.getpid() != self._process:  # it forked, and its child returned too
+                    os._exit(0)
 
-        def fail(error: BaseException) -> None:
+        def fail(error: BaseException, *, is_exit: bool = False) -> None:
             if not done.done():
                 work.close()
-                is_cancellation = isinstance(error, asyncio.CancelledError)
-                self.was_cancelled = is_cancellation and self._task is not None and self._task.cancelling() > 0
+                is_requested = is_exit or (self._task is not None and self._task.cancelling() > 0)
+                self.was_cancelled = is_requested and isinstance(error, asyncio.CancelledError)
                 done.set_exception(error)
 
         def never_started(task: object) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import gc
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -200,6 +201,46 @@ def test_a_cancelled_coroutine_or_exit_uses_no_retry(cluster):
 
     info = asyncio.run(program())
     assert (info.state, info.crashes, info.failures) == ("queued", 1, 0)
+
+
+@long
+@pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt])
+def test_a_signal_handlers_exit_in_a_coroutine_ends_the_program_and_uses_no_retry(cluster, tasks, kind, caplog):
+    async def program():
+        own = raftkv.aio.Tasks(cluster.url, queue=tasks.queue)
+
+        @own.task(name=tasks.queue)
+        async def interrupted() -> None:
+            if signals:
+                raise signals.pop()
+            await asyncio.Event().wait()
+
+        async with own.worker(drain=0):
+            await (await interrupted.enqueue()).result(DEADLINE_SECONDS)
+
+    signals = [kind]
+    with pytest.raises(kind):
+        asyncio.run(program())
+    gc.collect()
+    assert [(info.state, info.failures) for info in tasks.list(name=tasks.queue)] == [("queued", 0)]
+    assert "never retrieved" not in caplog.text
+
+
+def test_an_exit_on_the_workers_own_loop_only_fails_the_attempt(tasks):
+    @tasks.task
+    async def leave() -> None:
+        raise SystemExit(3)
+
+    with tasks.worker(), pytest.raises(raftkv.TaskFailed, match="SystemExit: 3"):
+        leave.enqueue().result(DEADLINE_SECONDS)
+
+
+@long
+def test_a_read_only_node_refuses_the_worker(tmp_path):
+    raftkv.Node(tmp_path, client=None).start().close()
+    with raftkv.Node(tmp_path, read_only=True) as node:
+        with pytest.raises(raftkv.ReplyError, match="read-only"), raftkv.Tasks(node).worker():
+            pytest.fail("it has started")
 
 
 @long
