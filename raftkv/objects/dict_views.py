@@ -87,7 +87,7 @@ class _View:
         return fields
 
     def __iter__(self) -> Iterator[Any]:
-        return chain.from_iterable(self._decoded)
+        return chain.from_iterable([*map(iter, self._decoded)])  # a step runs no Python code, so threads may share it
 
     def __reversed__(self) -> Iterator[Any]:
         return iter(list(self)[::-1])

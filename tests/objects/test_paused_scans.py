@@ -1,6 +1,7 @@
 """The keys of a large embedded dict are read when they are needed, and still show the moment at which the loop began."""
 
 import os
+import sys
 import threading
 from itertools import islice
 
@@ -125,6 +126,17 @@ def test_a_paused_loop_is_finished_before_a_fork(monkeypatch):
         os._exit(0)
     os.waitpid(child, 0)
     assert (len(read), {*loop}) == (len(KEYS), KEYS)
+
+
+@pytest.mark.parametrize("begin", [iter, reversed])
+@pytest.mark.parametrize("view", ["items", "values"])
+def test_a_loop_over_values_runs_no_python_code_in_which_threads_could_switch(monkeypatch, view, begin):
+    node, _ = large_node(monkeypatch)
+    loop, events, previous = begin(getattr(node.items, view)()), [], sys.getprofile()
+    sys.setprofile(lambda frame, event, argument: events.append(event))
+    elements = [*loop]
+    sys.setprofile(previous)
+    assert (len(elements), events.count("call")) == (len(KEYS), 0)
 
 
 def test_a_loop_that_cannot_read_its_rest_raises(monkeypatch):
