@@ -121,9 +121,14 @@ def in_a_child():
 
 @pytest.mark.long
 def test_a_child_restores_the_backup_of_its_parent_only_after_that_has_closed_its_node(tmp_path):
-    settings = {"backup_to": tmp_path, "restore_if_empty": True}
-    with node_at(None, **settings), in_a_child(), pytest.raises(InvalidSettings, match=ADVICE):
-        node_at(None, **settings).start()
+    backup, link = tmp_path / "backup", tmp_path / "link"
+    backup.mkdir()
+    link.symlink_to(backup)
+    settings = {"backup_to": backup, "restore_if_empty": True}
+    with node_at(None, **settings), in_a_child():
+        for spelling in (backup, link, f"file://{backup}/", f"local://{link}"):
+            with pytest.raises(InvalidSettings, match=ADVICE):
+                node_at(None, **settings | {"backup_to": spelling}).start()
     with in_a_child(), node_at(None, **settings) as node:
         assert node.running
 
