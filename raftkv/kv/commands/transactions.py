@@ -5,7 +5,8 @@
   deleted again has changed. So has a missing key of which that is no longer known (`kv.deletions`).
 * A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.cost_limits`)
   is rolled back completely. So is one that has no room for the reply to a write, which may hold a popped value, or that
-  writes after a read whose reply was omitted, because that write may remove the value. * Transactions do not nest.
+  writes after a read whose reply was omitted, because that write may remove the value.
+* Transactions do not nest.
 
 The router keeps each connection's queued commands and watches (`router.frontend.transactions`). That state is lost
 with the connection, so client libraries hold it themselves and send a transaction as a single request::
