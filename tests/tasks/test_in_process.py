@@ -238,9 +238,9 @@ def test_an_exit_on_the_workers_own_loop_only_fails_the_attempt(tasks):
 @long
 def test_a_read_only_node_refuses_the_worker(tmp_path):
     raftkv.Node(tmp_path, client=None).start().close()
-    with raftkv.Node(tmp_path, read_only=True) as node:
-        with pytest.raises(raftkv.ReplyError, match="read-only"), raftkv.Tasks(node).worker():
-            pytest.fail("it has started")
+    node = raftkv.Node(tmp_path, read_only=True)
+    with node, pytest.raises(raftkv.ReplyError, match="read-only"), raftkv.Tasks(node).worker():
+        pytest.fail("it has started")
 
 
 @long
