@@ -459,8 +459,8 @@ class AsyncTasks(TasksOperations, Asynchronous):
         ``job.now`` would block that loop, so use ``await client.now()``. If the application cancels a task's coroutine,
         as by cancelling all of `asyncio.all_tasks`, that counts as a crash and uses no retry.
 
-        If the loop runs in the main thread, `SystemExit` or `KeyboardInterrupt` in such a task ends the program, as in
-        any asyncio task, because a signal handler may have raised it. That also counts as a crash.
+        Ctrl-C, or a signal handler that calls `sys.exit`, ends the program even while such a task runs. That also
+        counts as a crash. If the task itself calls `sys.exit`, only its attempt fails.
         """
         from raftkv.tasks import in_process
 

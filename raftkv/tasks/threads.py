@@ -6,11 +6,14 @@ The threads are daemons, so a stuck one keeps neither an event loop nor the prog
 import asyncio
 import os
 import queue
+import signal
 import threading
+import traceback
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context
+from functools import partial
 from typing import Any
 
 
@@ -58,6 +61,20 @@ def in_thread[Result](work: Callable[[], Result], name: str) -> Future[Result]:
     return done
 
 
+def _is_exit_by_signal(error: BaseException) -> bool:
+    """Return whether `error` is Ctrl-C, or the `SystemExit` of an installed signal handler.
+
+    A task's own `SystemExit`, such as that of argparse, must not end the application.
+    """
+    if threading.current_thread() is not threading.main_thread():
+        return False
+    if not isinstance(error, SystemExit):
+        return isinstance(error, KeyboardInterrupt)
+    handlers = map(signal.getsignal, signal.valid_signals())
+    codes = {getattr(one.func if isinstance(one, partial) else one, "__code__", None) for one in handlers}
+    return any(frame.f_code in codes for frame, _ in traceback.walk_tb(error.__traceback__))
+
+
 class LoopRunner:
     """Like `asyncio.Runner`, for a `loop` that the caller does not run. It takes one coroutine at a time."""
 
@@ -75,7 +92,7 @@ class LoopRunner:
         return self.submit(work, context).result()
 
     def submit[Result](self, work: Coroutine[Any, Any, Result], context: Context | None) -> Future[Result]:
-        """Start `work`. On the main thread, `SystemExit` and `KeyboardInterrupt` may come from a signal, so they pass."""
+        """Start `work`. If a signal ends the program meanwhile, the outcome is a cancellation."""
         done: Future[Result] = Future()
 
         async def report() -> None:
@@ -84,8 +101,7 @@ class LoopRunner:
             try:
                 done.set_result(await work)
             except BaseException as error:
-                is_main = threading.current_thread() is threading.main_thread()
-                if is_main and isinstance(error, SystemExit | KeyboardInterrupt) and self._task is not None:
+                if _is_exit_by_signal(error) and self._task is not None:
                     self._task.add_done_callback(asyncio.Task.exception)  # or asyncio would log it as never retrieved
                     fail(asyncio.CancelledError(), is_exit=True)
                     raise

@@ -4,8 +4,11 @@ import asyncio
 import contextvars
 import gc
 import os
+import signal
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -204,26 +207,52 @@ def test_a_cancelled_coroutine_or_exit_uses_no_retry(cluster):
 
 
 @long
-@pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt])
-def test_a_signal_handlers_exit_in_a_coroutine_ends_the_program_and_uses_no_retry(cluster, tasks, kind, caplog):
+@pytest.mark.parametrize(
+    ("handler", "kind"),
+    [
+        (lambda *_: sys.exit(), SystemExit),
+        (partial(lambda code, *_: sys.exit(code), 3), SystemExit),
+        (signal.default_int_handler, KeyboardInterrupt),
+    ],
+    ids=["function", "partial", "Ctrl-C"],
+)
+def test_a_signal_handlers_exit_in_a_coroutine_ends_the_program_and_uses_no_retry(
+    cluster, tasks, handler, kind, caplog, request
+):
     async def program():
         own = raftkv.aio.Tasks(cluster.url, queue=tasks.queue)
 
         @own.task(name=tasks.queue)
         async def interrupted() -> None:
             if signals:
-                raise signals.pop()
+                signal.raise_signal(signals.pop())
             await asyncio.Event().wait()
 
         async with own.worker(drain=0):
             await (await interrupted.enqueue()).result(DEADLINE_SECONDS)
 
-    signals = [kind]
+    signals = [signal.SIGUSR1]
+    request.addfinalizer(partial(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, handler)))
     with pytest.raises(kind):
         asyncio.run(program())
     gc.collect()
     assert [(info.state, info.failures) for info in tasks.list(name=tasks.queue)] == [("queued", 0)]
     assert "never retrieved" not in caplog.text
+
+
+def test_a_tasks_own_exit_does_not_end_the_application(cluster, tasks):
+    async def program():
+        own = raftkv.aio.Tasks(cluster.url, queue=tasks.queue)
+
+        @own.task(name=tasks.queue)
+        async def leave() -> None:
+            sys.exit(2)
+
+        async with own.worker():
+            with pytest.raises(raftkv.TaskFailed, match="SystemExit: 2"):
+                await (await leave.enqueue()).result(DEADLINE_SECONDS)
+
+    asyncio.run(program())
 
 
 def test_an_exit_on_the_workers_own_loop_only_fails_the_attempt(tasks):
