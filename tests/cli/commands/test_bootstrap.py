@@ -3,6 +3,7 @@
 import json
 import shutil
 import socket
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -11,6 +12,7 @@ from click.testing import CliRunner
 
 from raftkv import Node
 from raftkv.net.loopback import HOST
+from raftkv.server.startup import existing_cluster
 from raftkv_cli.main import main
 from tests.objects.sites import SECRET, eventually, serves, site_at
 from tests.ports import free_base
@@ -176,6 +178,18 @@ def test_a_node_with_join_refuses_while_its_own_location_may_hold_a_backup(site)
     (backups / "raftkv-log-01234567-89abcdef").mkdir(parents=True)
     assert run("bootstrap", "--join", join, *secret, "--again").stdout.startswith("created")
     eventually(lambda: all(map(serves, nodes)))
+
+
+def test_a_silent_backup_location_refuses_the_bootstrap_and_lets_the_node_close(site, monkeypatch, request):
+    answered, peers = threading.Event(), {name: site.peers[name] for name in ("n1", "n2", "n3")}
+    request.addfinalizer(answered.set)
+    monkeypatch.setattr(existing_cluster, "has_backups", lambda location: answered.wait())
+    monkeypatch.setattr(existing_cluster, "_LISTING_SECONDS", 0.1)
+    join = ",".join(map(str, peers.values()))
+    nodes = [site.node(name, join=join, voters=3, backup_to=site.root / "b").start(serving=False) for name in peers]
+    refused = run("bootstrap", "--join", join, "--secret-file", site.root / "secret")
+    assert (refused.exit_code, "holds no backup: no answer within 0.1 s" in refused.stderr) == (1, True)
+    nodes[0].close()
 
 
 @pytest.mark.parametrize(
