@@ -34,6 +34,14 @@ def joining(cluster_name: str) -> NodeSettings:
     )
 
 
+def assembly(members, is_listed=True):
+    """A node without a leader. Its log has the `members`, and a committed configuration with it if `is_listed`."""
+    membership = SimpleNamespace(last_including=lambda node, incarnation, last: int(is_listed))
+    raft = SimpleNamespace(leader=None, view=SimpleNamespace(nodes=members), membership=membership, committed=1)
+    replica = SimpleNamespace(raft=raft, machine=SimpleNamespace(shards=None))
+    return SimpleNamespace(replica=replica, join=SimpleNamespace(contacts={}))
+
+
 @pytest.mark.parametrize(("own", "said"), [(CLUSTER, []), (b"d" * 16, ["other_cluster"])])
 def test_a_node_says_that_its_data_keep_it_from_joining(run: Run, own: bytes, said: list[str]) -> None:
     """A node that has already founded its own cluster stays in it."""
@@ -68,8 +76,7 @@ def test_a_member_without_a_leader_is_not_refused_by_its_contact_as_another_node
             _events=SimpleNamespace(warning=lambda event, **fields: sought.put_nowait(fields["reason"])),
             seek=lambda node, address: sought.put_nowait(node),
         )
-        raft = SimpleNamespace(leader=None, view=SimpleNamespace(nodes=("n1", "n4")))
-        node = SimpleNamespace(replica=SimpleNamespace(raft=raft, machine=SimpleNamespace(shards=None)))
+        node = assembly(("n1", "n4"))
         asking = asyncio.ensure_future(topology.Topology._keep_asking(own, node, contact.address, False))
         assert (await sought.get(), bool(contact.network.connected("n4"))) == ("n1", True)
         asking.cancel()
@@ -78,34 +85,52 @@ def test_a_member_without_a_leader_is_not_refused_by_its_contact_as_another_node
     run(main())
 
 
-def test_a_member_that_loses_its_leader_later_does_not_dial_a_restored_backup(monkeypatch):
-    """It would meet a later epoch without having a leader, and stop for good."""
-    own_id, sought = b"o" * 16, []
-    restored = Hello(1, b"r" * 16, "n1", 1, 1, 0, "h:1", "h:2", b"", epoch=1, first_cluster_id=own_id)
-    member = Hello(1, own_id, "n2", 1, 1, 0, "h:3", "h:4", b"", first_cluster_id=own_id)
-    raft = SimpleNamespace(leader="n2", view=SimpleNamespace(nodes=("n1", "n2", "n4")))
-    leaders = iter(("n2", None))
+def dialed(monkeypatch, hellos, *, leaders=("n1", None), is_joining=False, is_listed=True, voters=None):
+    """Return whom n4 dials if `hellos` answer at its `join` name. It sees the next of `leaders` after each pause."""
+    node, sought, leaders = assembly(("n1", "n4"), is_listed), [], list(leaders)
 
     async def sleep(seconds):
-        if sought:
+        if not leaders:
             raise TimeoutError
-        raft.leader = next(leaders)
+        node.replica.raft.leader = leaders.pop(0)
 
     async def answers(settings, contact, process):
-        return {Address("h", 2): restored, Address("h", 4): member}
+        return {Address.parse(hello.peer_address, what="an address"): hello for hello in hellos}
 
     monkeypatch.setattr(topology, "ask_all", answers)
     monkeypatch.setattr(topology, "asyncio", SimpleNamespace(tasks=SimpleNamespace(sleep=sleep)))
     own = SimpleNamespace(
-        _settings=None,
+        _settings=SimpleNamespace(voters=voters),
         _network=SimpleNamespace(info=peer_doubles.facts("n4")),
-        _identity=Identity(own_id, "raftkv", "n4", 1, 0, ()),
+        _identity=Identity(CLUSTER, "raftkv", "n4", 1, 0, ()),
         seek=lambda node, address: sought.append((node, address)),
     )
-    node = SimpleNamespace(replica=SimpleNamespace(raft=raft, machine=SimpleNamespace(shards=None)))
     with pytest.raises(TimeoutError):
-        asyncio.run(topology.Topology._keep_asking(own, node, Address("service", 2), False))
-    assert sought == [("n2", "h:4")]
+        asyncio.run(topology.Topology._keep_asking(own, node, Address("service", 2), is_joining))
+    return sought
+
+
+def test_a_member_that_loses_its_leader_later_does_not_dial_a_restored_backup(monkeypatch):
+    """It would meet a later epoch without having a leader, and stop for good."""
+    restored = Hello(1, b"r" * 16, "n3", 1, 1, 0, "h:1", "h:2", b"", epoch=1, first_cluster_id=CLUSTER)
+    member = Hello(1, CLUSTER, "n2", 1, 1, 0, "h:3", "h:4", b"", first_cluster_id=CLUSTER)
+    assert dialed(monkeypatch, [restored, member]) == [("n2", "h:4")]
+
+
+@pytest.mark.parametrize(
+    ("situation", "is_dialed"),
+    [
+        pytest.param({}, False, id="has had a leader"),
+        pytest.param({"leaders": [None], "is_joining": True}, False, id="has just joined"),
+        pytest.param({"leaders": [None], "is_joining": True, "is_listed": False}, True, id="is not admitted yet"),
+        pytest.param({"leaders": [None]}, True, id="has restarted"),
+        pytest.param({"voters": 3}, True, id="may have been removed for its silence"),
+    ],
+)
+def test_a_member_that_others_can_find_dials_them_only_where_its_log_says(monkeypatch, situation, is_dialed):
+    """A moved member may have left a copy at the `join` address. Following that copy would corrupt this node."""
+    member = Hello(1, CLUSTER, "n1", 1, 1, 0, "h:1", "h:2", b"", first_cluster_id=CLUSTER)
+    assert dialed(monkeypatch, [member], **situation) == [("n1", "h:2")] * is_dialed
 
 
 def test_each_address_of_a_name_is_asked_but_the_nodes_own(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
