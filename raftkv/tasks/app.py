@@ -460,7 +460,8 @@ class AsyncTasks(TasksOperations, Asynchronous):
         as by cancelling all of `asyncio.all_tasks`, that counts as a crash and uses no retry.
 
         Ctrl-C, or a signal handler that calls `sys.exit`, ends the program even while such a task runs. That also
-        counts as a crash. If the task itself calls `sys.exit`, only its attempt fails.
+        counts as a crash. If the task itself calls `sys.exit`, only its attempt fails. But asyncio ends the program if
+        that happens in a child task, such as one of `asyncio.gather`.
         """
         from raftkv.tasks import in_process
 

@@ -4,16 +4,17 @@ The threads are daemons, so a stuck one keeps neither an event loop nor the prog
 """
 
 import asyncio
+import inspect
 import os
 import queue
-import signal
 import threading
 import traceback
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context
-from functools import partial
+from itertools import pairwise
+from types import FrameType
 from typing import Any
 
 
@@ -62,17 +63,23 @@ def in_thread[Result](work: Callable[[], Result], name: str) -> Future[Result]:
 
 
 def _is_exit_by_signal(error: BaseException) -> bool:
-    """Return whether `error` is Ctrl-C, or the `SystemExit` of an installed signal handler.
+    """Return whether `error` is Ctrl-C, or the `SystemExit` of a signal handler.
 
-    A task's own `SystemExit`, such as that of argparse, must not end the application.
+    A task's own `SystemExit`, such as that of argparse, must not end the application. Python passes a handler the frame
+    that the signal has interrupted, which precedes the handler's in the traceback.
     """
     if threading.current_thread() is not threading.main_thread():
         return False
     if not isinstance(error, SystemExit):
         return isinstance(error, KeyboardInterrupt)
-    handlers = map(signal.getsignal, signal.valid_signals())
-    codes = {getattr(one.func if isinstance(one, partial) else one, "__code__", None) for one in handlers}
-    return any(frame.f_code in codes for frame, _ in traceback.walk_tb(error.__traceback__))
+    frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
+    return any(one is caller for caller, called in pairwise(frames) for one in _arguments(called))
+
+
+def _arguments(frame: FrameType) -> list[object]:
+    names, rest, _, values = inspect.getargvalues(frame)
+    others = values.get(rest or "")
+    return [*map(values.get, names), *(others if isinstance(others, tuple) else ())]
 
 
 class LoopRunner:

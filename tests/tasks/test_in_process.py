@@ -206,15 +206,22 @@ def test_a_cancelled_coroutine_or_exit_uses_no_retry(cluster):
     assert (info.state, info.crashes, info.failures) == ("queued", 1, 0)
 
 
+class ExitOnce:
+    def __call__(self, number, frame):
+        signal.signal(number, signal.SIG_IGN)
+        sys.exit()
+
+
 @long
 @pytest.mark.parametrize(
     ("handler", "kind"),
     [
         (lambda *_: sys.exit(), SystemExit),
         (partial(lambda code, *_: sys.exit(code), 3), SystemExit),
+        (ExitOnce(), SystemExit),
         (signal.default_int_handler, KeyboardInterrupt),
     ],
-    ids=["function", "partial", "Ctrl-C"],
+    ids=["function", "partial", "object that removes itself", "Ctrl-C"],
 )
 def test_a_signal_handlers_exit_in_a_coroutine_ends_the_program_and_uses_no_retry(
     cluster, tasks, handler, kind, caplog, request
