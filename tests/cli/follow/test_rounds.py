@@ -184,11 +184,11 @@ def test_every_kind_of_request_to_the_cluster_survives_a_lost_reply(sides, monke
     exchange, lost = Connection._exchange, set()
     names = rb"[Rr]AFTKV\.(?!ONCE|SESSION)[A-Z.]+|FUNCTION|SCAN|XINFO|XPENDING|GETRANGE"
 
-    def lose_first_reply(connection, data, *arguments):
+    def lose_first_reply(connection, effect):
         is_cluster = sides.target.address.endswith(f":{connection._socket.getpeername()[1]}")
-        outcome = exchange(connection, data, *arguments)
-        new = set(re.findall(names, data)) - lost
-        if not (is_cluster and new) or b"COMMAND" in data:
+        outcome = exchange(connection, effect)
+        new = set(re.findall(names, effect.data)) - lost
+        if not (is_cluster and new) or b"COMMAND" in effect.data:
             return outcome
         lost.update(new)
         return Broken("the connection was reset")
