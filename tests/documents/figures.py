@@ -220,8 +220,6 @@ def single_writes():
         yield Quote(
             f"| {row} |" + " {} |" * 2, rate("writes", system), rate("writes beside a CPU-bound thread", system)
         )
-    rounds = figures_of("dict-writes")[WRITES, "writes", "raftkv"].values
-    yield Quote("ranged from {} to {} writes/s", min(rounds), max(rounds))
 
 
 def large_dict():
