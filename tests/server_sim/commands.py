@@ -11,7 +11,10 @@ from tests.server_sim.world.scheduler import Fiber, Process
 
 
 def run(fleet, *words, timeout_s):
-    """Run `raftkv WORDS` and return its exit code, or kill it after `timeout_s` and return None."""
+    """Run `raftkv WORDS` and return its exit code, or kill it after `timeout_s` and return None.
+
+    If its error advises the setting "existing", the operator follows that advice.
+    """
     words = [str(word) for word in words]
     process, output, codes = Process("command", fleet.own_machine), io.StringIO(), []
 
@@ -31,4 +34,6 @@ def run(fleet, *words, timeout_s):
         tcp.end_process(process, closes=True)
     code = codes[0] if codes else None
     log.note("operator", f"  exit code {code}: {' '.join(output.getvalue().split())[:300]}")
+    if code:
+        fleet.forbid_founder(output.getvalue())
     return code
