@@ -1,5 +1,6 @@
 """The file system on real nodes, while nodes and writers are killed."""
 
+import math
 import random
 import re
 import subprocess
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import raftkv
+from raftkv.client import topology
 from tests.fs.conftest import blobs, check_storage, noise
 
 
@@ -18,8 +20,9 @@ def url_of(cluster):
 
 
 @pytest.mark.long
-def test_transfers_are_balanced_and_outlive_the_leader(cluster):
+def test_transfers_are_balanced_and_outlive_the_leader(cluster, monkeypatch):
     """An upload and a download each go on when the leader is killed in the middle. Every node serves chunks."""
+    monkeypatch.setattr(topology, "SLOW_S", math.inf)  # else a node that answers late loses its turns
 
     def served(name):
         info = cluster.redis(name).execute_command("INFO", "stats")
