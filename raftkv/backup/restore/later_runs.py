@@ -68,7 +68,7 @@ def find_later_run(catalog: Catalog, own: Source, write: LastWrite, start_index:
         catalog: the whole location.
         own: the directory's cluster.
         write: the directory's last write.
-        start_index: its last entry when this run began. None if other voters may have written since.
+        start_index: its last entry before the runs that could not ask the backup. None if other voters may have written since.
     """
     log, heirs = catalog.log_of(own), catalog.heirs_of(own)
     for heir in heirs:
