@@ -7,7 +7,6 @@ from functools import partial
 import pytest
 
 from raftkv.errors import BackupError, Unavailable
-from raftkv.storage.restore_marks import UNCOMPARED_PATH
 from tests.backup.restored_nodes import run
 from tests.continuous.nodes import logging_node, wait_for_backup
 from tests.objects.conftest import eventually, node_at
@@ -154,37 +153,30 @@ def test_an_earlier_copy_is_refused(program, settings):
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("run_without_store", [Program.read, Program.add])
-@pytest.mark.parametrize("settings", [{}, {"history_ms": 0}], ids=["pieces", "full backups"])
-def test_an_earlier_copy_is_refused_after_restarts_without_its_store(program, settings, run_without_store):
-    program.add("a", **settings)
+@pytest.mark.parametrize("later_run", [Program.read, Program.add])
+def test_an_earlier_copy_is_refused_after_restarts_without_its_store(program, later_run):
+    program.add("a")
     program.copy("a", "copy")
-    assert program.add("a", 100, **settings) == 101
+    assert program.add("a", 100) == 101
     with program.store_away():
         for _ in range(10):  # its log grows beyond the backup's
-            run_without_store(program, "copy", **settings)
-    program.assert_refused("copy", "earlier copy.*Keep both", **settings)
-    assert program.read("b", **settings) == 101
+            later_run(program, "copy")
+    program.assert_refused("copy", "earlier copy.*Keep both")
+    with node_at(program.root / "copy") as node:
+        own = int(node.client.get("sum"))
+    program.assert_refused("copy", "earlier copy.*Keep both")
+    assert program.read("b") == 101
     program.use_new_location()
-    assert program.add("copy", **settings) + 1 == program.add("copy", **settings) < 100
+    assert [program.add("copy"), program.add("copy")] == [own + 1, own + 2]
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("first_run", ["restore_if_empty", "log only", "full backups only"])
-def test_the_newest_directory_starts_after_restarts_without_its_store(program, first_run):
+def test_a_copy_with_all_writes_starts_after_the_original_has_uploaded_them(program):
     program.add("a")
     with program.store_away():
         assert [program.add("a") for _ in range(2)] == [2, 3]
-    settings = {"restore_if_empty": first_run == "restore_if_empty", "backup_log_ms": 20}
-    if first_run == "full backups only":
-        settings = {"history_ms": 0, "backup_every_ms": 1000}
-    made = len([*program.backups.iterdir()])
-    with node_at(program.root / "a", backup_to=program.backups, **settings) as node:
-        assert node.client.incr("sum") == 4
-        if first_run == "full backups only":
-            eventually(lambda: len([*program.backups.iterdir()]) > made)
-        assert not (program.root / "a" / UNCOMPARED_PATH).exists()
-    assert [program.add(name) for name in "aab"] == [5, 6, 7]
+    program.copy("a", "copy")
+    assert [program.read("a"), program.add("copy"), program.add("b")] == [3, 4, 5]
 
 
 @pytest.mark.simulated

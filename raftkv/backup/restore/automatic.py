@@ -11,8 +11,8 @@ The backup of a larger or sharded cluster is refused. So is a location that is m
 the directory then stays empty. A node whose directory has data starts with that data, with these exceptions:
 
 - It does not start if the backup shows that a later run has continued the data, or that the directory is an earlier copy.
+  If a copy's log has grown as long as the backup's, this needs the continuous backup, and the entry in the copy's WAL.
 - If the location is missing, or silent for 3 seconds, it starts, but stops without an upload if it later finds such a run.
-  The next start repeats that comparison, until the location has answered.
 - If it has writes that were never uploaded, and no later run has written, it starts, and so forks the backup.
 
 The node looks for another cluster in the location as it starts, and three more times within three minutes.

@@ -61,6 +61,27 @@ def find_last_write(wal: LocalLog) -> LastWrite:
     return LastWrite(index)
 
 
+def find_uploaded_write(log: Log) -> LastWrite | None:
+    """Return the newest write in the pieces of `log`, if one of their last entries is one. It blocks."""
+    searched = 0
+    with suppress(OtherKey), log.unless_archived(log.name):
+        for piece in log.newest_first():
+            with suppress(DamagedPiece):
+                if record := next(filter(_is_write, reversed(log.read(piece).records)), None):
+                    return LastWrite(record.index, decode_batch(record.payload).stamp_ms)
+            if (searched := searched + piece.last - piece.after) >= _MAX_ENTRIES_SEARCHED:
+                break
+    return None
+
+
+def has_other_entry(wal: LocalLog, write: LastWrite) -> bool:
+    """Return whether `wal` has another entry at the index of `write`. A compacted entry cannot be compared. It blocks."""
+    return any(
+        not _is_write(entry) or decode_batch(entry.payload).stamp_ms != write.stamp_ms
+        for entry in wal.read(write.entry, write.entry, 1)
+    )
+
+
 def find_later_run(catalog: Catalog, own: Source, write: LastWrite, start_index: int | None) -> LaterRun | None:
     """Return why the directory of `own` must not serve, or None. It blocks, and raises `BackupError`.
 
@@ -68,7 +89,7 @@ def find_later_run(catalog: Catalog, own: Source, write: LastWrite, start_index:
         catalog: the whole location.
         own: the directory's cluster.
         write: the directory's last write.
-        start_index: its last entry before the runs that could not ask the backup. None if other voters may have written since.
+        start_index: its last entry that the backup may share. None if other voters may have written since.
     """
     log, heirs = catalog.log_of(own), catalog.heirs_of(own)
     for heir in heirs:

@@ -17,7 +17,7 @@ from raftkv.backup.continuous.successor import Successor, find_successor
 from raftkv.backup.full.manifest import Source
 from raftkv.backup.full.retention import name_of
 from raftkv.backup.history.protocol import Place
-from raftkv.backup.restore.later_runs import LastWrite, LaterRun, find_later_run
+from raftkv.backup.restore.later_runs import LastWrite, LaterRun, find_later_run, find_uploaded_write
 from raftkv.backup.restore.plan import Break, follow_parents
 from raftkv.backup.stores.at_exit import current_settings
 from raftkv.backup.stores.location import (
@@ -156,8 +156,22 @@ class FindLaterRun(Struct, frozen=True, tag=True):
     start_index: int | None
 
     def run(self, session: Session) -> LaterRun | None:
-        own = replace(session.header.source, incarnations=(self.incarnation,))  # the state may not have its members yet
+        own = _own_source(session, self.incarnation)
         return find_later_run(session.catalog(whole=True), own, self.write, self.start_index)
+
+
+class FindUploadedWrite(Struct, frozen=True, tag=True):
+    """Returns what `find_uploaded_write` finds in the log of the node `incarnation`."""
+
+    result: ClassVar[Any] = LastWrite | None
+    incarnation: int
+
+    def run(self, session: Session) -> LastWrite | None:
+        return find_uploaded_write(session.catalog().log_of(_own_source(session, self.incarnation)))
+
+
+def _own_source(session: Session, incarnation: int) -> Source:
+    return replace(session.header.source, incarnations=(incarnation,))  # the state may not have its members yet
 
 
 class IsListed(Struct, frozen=True, tag=True):
@@ -350,6 +364,7 @@ AnyRequest = (
     | Open
     | CheckPlain
     | FindLaterRun
+    | FindUploadedWrite
     | IsListed
     | ReadTip
     | ListBases

@@ -1,49 +1,28 @@
 """Refuses a data directory whose backup has writes that it lacks. `raftkv.backup.restore.later_runs` compares the two.
 
-Invariants:
-
-- The refusal advises giving up the directory only if the backup has all of its writes.
-- Entries that were appended while the backup did not answer cannot hide its later writes, even after a restart.
+Invariant: the refusal advises giving up the directory only if the backup has all of its writes.
 """
 
 from pathlib import Path
 
-from raftkv.backup.restore.later_runs import LocalLog, find_last_write
-from raftkv.backup.upload.requests import Caller, FindLaterRun
+from raftkv.backup.restore.later_runs import LocalLog, find_last_write, has_other_entry
+from raftkv.backup.upload.requests import Caller, FindLaterRun, FindUploadedWrite
 from raftkv.errors import BackupError
-from raftkv.storage.disk import Disk
-from raftkv.storage.identity import Identity
-from raftkv.storage.restore_marks import UNCOMPARED_PATH, load_mark, remove_mark, store_mark
 
 
 class OutdatedCheck:
     """The check of the directory `path`, which has the log `wal`. Create it before the node appends an entry."""
 
-    def __init__(
-        self, path: Path | None, disk: Disk, identity: Identity, wal: LocalLog, *, is_only_voter: bool
-    ) -> None:
+    def __init__(self, path: Path | None, incarnation: int, wal: LocalLog, *, is_only_voter: bool) -> None:
         self._path = path
-        self._disk = disk
-        self._identity = identity
+        self._incarnation = incarnation
         self._wal = wal
-        stored = load_mark(disk, UNCOMPARED_PATH, identity.cluster_id) or ""
-        self._is_postponed = stored.isdecimal()
-        index = min(int(stored), wal.last_index) if self._is_postponed else wal.last_index
-        self._start_index = index if is_only_voter else None
-
-    def postpone(self) -> None:
-        """Store where the log ends, before the node starts without an answer. Raises `StorageError`."""
-        if self._start_index is not None and not self._is_postponed:
-            store_mark(self._disk, UNCOMPARED_PATH, self._identity.cluster_id, str(self._start_index))
-
-    def finish(self) -> None:
-        """Note that the directory has passed, before its first upload. Raises `StorageError`."""
-        remove_mark(self._disk, UNCOMPARED_PATH)
+        self._start_index = wal.last_index if is_only_voter else None
 
     def refusal(self, destination: Caller, *, is_serving: bool) -> BackupError | None:
         """Return why the node must not run, or None. A node that `is_serving` may get a write meanwhile. It blocks."""
-        request = FindLaterRun(self._identity.incarnation, find_last_write(self._wal), self._start_index)
-        later = destination.call(request)
+        shared = self._last_shared_index(destination)
+        later = destination.call(FindLaterRun(self._incarnation, find_last_write(self._wal), shared))
         if later is None:
             return None
         if later.is_same_directory:
@@ -62,3 +41,12 @@ class OutdatedCheck:
                 "writes, give the node a new, empty directory"
             )
         return BackupError(f"{self._path} is outdated: {cause}. {advice}")
+
+    def _last_shared_index(self, destination: Caller) -> int | None:
+        """A copy that has run without its backup may have filled the indexes of the writes that it lacks."""
+        if self._start_index is None:
+            return None
+        write = destination.call(FindUploadedWrite(self._incarnation))
+        if write is not None and write.entry <= self._start_index and has_other_entry(self._wal, write):
+            return write.entry - 1
+        return self._start_index

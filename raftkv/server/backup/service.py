@@ -33,7 +33,6 @@ from raftkv.server.runtime import EventLoopRuntime
 from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import DataDirectory
 from raftkv.storage.backup_note import note_location
-from raftkv.storage.restore_marks import UNCOMPARED_PATH, remove_mark
 from raftkv.storage.wal.wal import Wal
 
 if TYPE_CHECKING:
@@ -162,8 +161,6 @@ class BackupService:
 
     def _create_upkeep(self, wal: Wal | None = None) -> None:
         settings, schedule = self.settings, self.schedule
-        if not settings.depends_on_last_upload:  # it uploads without the check, so the stored index goes out of date
-            remove_mark(self._directory.disk, UNCOMPARED_PATH)
         if schedule is None or not (settings.tuning.backup_log_ms or settings.restore_if_empty):
             return
         # Imported here, so that other nodes start without this code.
@@ -174,7 +171,7 @@ class BackupService:
         directory, raft, check = self._directory, self._node.replica.raft, None
         if wal is not None and settings.depends_on_last_upload and not directory.restore.began_empty:
             is_alone = is_only_voter(raft.configuration, raft.node)
-            check = OutdatedCheck(settings.data_dir, directory.disk, directory.identity, wal, is_only_voter=is_alone)
+            check = OutdatedCheck(settings.data_dir, directory.identity.incarnation, wal, is_only_voter=is_alone)
         self.upkeep = LogUpkeep(
             settings,
             self._node.replica,

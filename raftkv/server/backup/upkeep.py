@@ -147,8 +147,6 @@ class LogUpkeep:
                     f"the node starts with its data, and stops if a later run turns out to have continued it: {error}"
                 )
                 self._events.warning("restore_warning", reason=reason)
-                if self._outdated_check is not None:
-                    self._loop.on_loop(self._outdated_check.postpone)
                 return
         if refusal is not None:
             raise refusal
@@ -159,7 +157,6 @@ class LogUpkeep:
         self._connect(worker)
         refusal = check.refusal(worker, is_serving=is_serving)
         if refusal is None:
-            self._loop.on_loop(check.finish)
             self._outdated_check = None
         # If another thread has passed the check meanwhile, the later writes may be its own uploads.
         return refusal if self.may_be_outdated else None

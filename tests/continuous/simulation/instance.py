@@ -4,7 +4,6 @@ Raft, the WAL's files and the history are left out: an entry is applied as it is
 """
 
 from contextlib import suppress
-from random import Random
 from types import SimpleNamespace
 
 from msgspec.structs import replace
@@ -29,7 +28,6 @@ from raftkv.server.backup.outdated import OutdatedCheck
 from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.backup.upkeep import LogUpkeep
 from raftkv.server.backup.uploader import LogUploader
-from raftkv.sim.env.disk import SimDisk
 from raftkv.storage.identity import Identity
 from tests.continuous.model import Span
 from tests.continuous.simulation.scheduler import Process
@@ -50,7 +48,6 @@ class Disk:
         self.writes = {}
         self.has_gap = False
         self.entries = {}
-        self.marks = SimDisk(Random(0))
 
     @property
     def last_index(self):
@@ -107,7 +104,7 @@ class Instance:
         self.raft = SimpleNamespace(leader="n1", configuration=decode_configuration(disk.configuration))
         self._exports = Exports(self, disk, disk.identity, self._wall_ms, lambda *timer: None)
         self._exports.claim = self.claim
-        check = OutdatedCheck(settings.data_dir, disk.marks, disk.identity, disk, is_only_voter=True)
+        check = OutdatedCheck(settings.data_dir, disk.identity.incarnation, disk, is_only_voter=True)
         upkeep = self._create_backups(check if self._may_be_outdated else None)
         try:
             if upkeep.may_be_outdated:
