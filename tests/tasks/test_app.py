@@ -119,6 +119,15 @@ def test_a_write_that_nothing_would_send_is_refused(cluster, tasks):
         raftkv.Lock(client.pipeline(), "unsent")
 
 
+def test_an_unsent_command_that_is_given_by_name_is_refused_unless_it_only_reads(cluster):
+    with raftkv.connect(cluster.url) as client:
+        with client.pipeline() as pipeline:
+            pipeline.add("GET", "unsent").add("object", "encoding", "unsent")
+        for name in ("INCR", "NO.SUCH.COMMAND"):
+            with pytest.raises(raftkv.InvalidRequest, match=name), client.pipeline() as pipeline:
+                pipeline.add(name, "unsent")
+
+
 def test_a_read_may_be_queued_before_the_block_of_its_transaction(cluster):
     transaction = cluster.client.transaction().exists("early")
     with pytest.raises(raftkv.InvalidRequest, match="has not begun"):
