@@ -5,6 +5,9 @@ whatever it has removed. The new task starts only then, so a program that cancel
 
 A pop that is waiting for a value is withdrawn first: a second connection uses up its sequence number. Either the pop
 has that number, and its reply has the value, or it can never happen.
+
+The end of a client's block withdraws pops in the same way. They raise only after the code that follows the block has
+reached its first ``await``, so that code can still cancel their tasks.
 """
 
 import asyncio
@@ -40,6 +43,21 @@ async def pop(
     """Run `commands` on `key` atomically, and return their results. After a cancellation, `put_back` gets those."""
     if outside_writes.is_in_transact():
         await outside_writes.refuse(client, commands)
+    try:
+        return await _pop(client, key, commands, put_back)
+    except Unavailable:
+        if (block_end := client._pool.block_end) is not None:
+            await block_end.wait()
+            await asyncio.sleep(0)  # if the block's task has returned, `asyncio.run` stops the loop in this iteration
+        raise
+
+
+async def _pop(
+    client: AsyncClient[bytes],
+    key: bytes,
+    commands: Sequence[AnyCommand],
+    put_back: Callable[[list[Any]], Awaitable[None]],
+) -> list[Any]:
     pool: AsyncPool = client._pool_for([key])
     end_s = monotonic() + client._timeout_s
     call = _Call(client, pool, await pool.take(client._timeout_s, commands, client._view), commands, end_s)
@@ -47,9 +65,9 @@ async def pop(
     client._pool.close_after(ended, call.withdraw)
     try:
         return await call.run()
-    except ReplyError as error:
+    except ReplyError:
         if call.is_withdrawn:
-            raise Unavailable(CLOSED) from error
+            raise Unavailable(CLOSED) from None
         raise
     except asyncio.CancelledError:
         if call.is_open:
@@ -66,6 +84,7 @@ async def in_background(client: AsyncClient[bytes], putting_back: Coroutine[Any,
     task = asyncio.create_task(_log_failure(putting_back, key), context=Context())
     _running.add(task)
     task.add_done_callback(_running.discard)
+    task.add_done_callback(lambda _: putting_back.close())  # the end of the loop may cancel the task before it starts
     client._pool.close_after(task)
     await asyncio.wait([task], timeout=PUT_BACK_WAIT_S)
 
@@ -113,10 +132,10 @@ class _Call:
                 effect = self._effect = self._flow.send(outcome)
                 slot, inner = self._located(effect)
                 if type(inner) is Exchange and ONCE in inner.data:
-                    if self._sender is None and self._client_pool.is_closing:
+                    if self._sender is None and self._client_pool.block_end is not None:
                         raise Unavailable(CLOSED)
                     self._sender = slot
-                    if self._is_cancelled or self._client_pool.is_closing:
+                    if self._is_cancelled or self._client_pool.block_end is not None:
                         await self._withdraw(slot)
                 outcome = await self._conn.do(effect)
         except StopIteration as stop:

@@ -1,6 +1,7 @@
 """A cancelled asyncio call that removes a value puts it back."""
 
 import asyncio
+import inspect
 import random
 from contextlib import nullcontext
 from operator import methodcaller as call
@@ -154,12 +155,47 @@ def test_consumers_that_run_on_at_the_end_of_a_block_are_refused_and_lose_nothin
             consumers = [asyncio.create_task(consume(jobs)) for _ in range(8)]
             while not taken:  # noqa: ASYNC110
                 await asyncio.sleep(0)
-        assert all(consumer.done() for consumer in consumers)
+        await asyncio.wait(consumers, timeout=DEADLINE_SECONDS)
         assert {type(consumer.exception()) for consumer in consumers} == {raftkv.Unavailable}
+        assert not any(consumer.exception().__cause__ for consumer in consumers)
 
     monkeypatch.setattr(aio_client, "PUT_BACK_WAIT_S", DEADLINE_SECONDS)
     asyncio.run(main())
     assert len(taken) + node.client.llen(name) == count + 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_embedded", [False, True])
+@pytest.mark.parametrize("by_program", [False, True])
+def test_consumers_may_be_cancelled_directly_after_a_block(node, tmp_path, is_embedded, by_program):
+    """If the program only returns, `asyncio.run` cancels them."""
+    consumers = []
+
+    async def main():
+        async with node_at(tmp_path) if is_embedded else raftkv.connect_async(node.url) as where:
+            jobs = aio.ReplicatedQueue(where, "idle")
+            consumers.extend(asyncio.create_task(jobs.get(timeout=None)) for _ in range(20))
+            await aio.ReplicatedCounter(where, "a later entry").add()
+        if by_program:
+            for consumer in consumers:
+                consumer.cancel()
+            await asyncio.wait(consumers)
+
+    asyncio.run(main())
+    assert all(consumer.cancelled() for consumer in consumers)
+
+
+def test_a_return_that_is_cancelled_before_it_starts_leaves_no_unawaited_coroutine(node):
+    async def main():
+        putting_back = asyncio.sleep(0)
+        waiter = asyncio.create_task(cancelled_pops.in_background(node.async_client, putting_back, b"key"))
+        await asyncio.sleep(0)
+        for task in cancelled_pops._running:
+            task.cancel()
+        await waiter
+        assert inspect.getcoroutinestate(putting_back) == inspect.CORO_CLOSED
+
+    asyncio.run(main())
 
 
 def test_a_value_returns_under_another_ack_level(node):

@@ -1,5 +1,6 @@
 """A node that was told of no cluster joins none, opens no peer port, and runs although its client port is taken."""
 
+import shutil
 import socket
 
 import pytest
@@ -35,6 +36,24 @@ def test_a_lone_node_neither_holds_nor_needs_the_peer_port(site):
         with node, occupy(site.peers["n1"]):
             assert [one.name for one in node.status().report.listeners] == ["client"]
     assert "default_ports_taken" not in [event["event"] for event in logs]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("restores", [False, True])
+def test_a_lone_node_whose_cluster_exists_needs_no_peer_port(site, restores):
+    (backups := site.root / "backups").mkdir()
+    settings = {"backup_to": backups, "restore_if_empty": True} if restores else {}
+    with bare(site, **settings) as node:
+        node.client.set("key", "value")
+    if restores:
+        shutil.rmtree(site.root / "bare")
+    with occupy(site.peers["n1"]), bare(site, initial_cluster_state="existing", **settings) as node:
+        assert node.client.get("key") == b"value"
+
+
+def test_an_empty_node_that_waits_for_its_cluster_keeps_the_peer_port(site):
+    with occupy(site.peers["n1"]), pytest.raises(InvalidSettings, match="in use"):
+        bare(site, initial_cluster_state="existing").start()
 
 
 @pytest.mark.long

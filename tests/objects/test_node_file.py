@@ -136,6 +136,8 @@ def test_without_a_file_the_directory_is_a_required_argument():
         ("RAFTKV_SECRET", "secret", {"join": "127.0.0.1:7102"}),
         ("RAFTKV_SECRET_FILE", "secret", {"peer": "127.0.0.1:7101"}),
         ("RAFTKV_BACKUP_KEY", "backup_key", {"backup_to": "backups"}),
+        ("RAFTKV_BACKUP_KEY", "backup_key", {"client": None, "backup_to": "backups"}),
+        ("RAFTKV_BACKUP_KEY", "backup_key", {"client": None, "cluster_name": "with-a-peer-port"}),
         ("RAFTKV_BACKUP_KEY_FILE", "backup_key", {}),
         ("RAFTKV_TLS_KEY", "tls_key", {"client": "127.0.0.1:7001"}),
     ],
@@ -148,6 +150,13 @@ def test_a_secret_in_a_variable_is_refused_if_the_node_would_lack_it(monkeypatch
     raftkv.Node(None, backup_key=None)
     monkeypatch.setenv(variable, "")
     raftkv.Node(None, **settings)
+
+
+def test_a_node_that_can_never_have_a_backup_needs_no_passphrase(monkeypatch, tmp_path):
+    monkeypatch.setenv("RAFTKV_BACKUP_KEY_FILE", "value")
+    assert raftkv.Node(None, client=None)._settings.backup_key is None
+    with pytest.raises(raftkv.InvalidSettings, match="RAFTKV_BACKUP_KEY_FILE"):
+        raftkv.Node(tmp_path, client=None)
 
 
 def test_a_secret_from_the_file_is_not_missing(monkeypatch, config):
