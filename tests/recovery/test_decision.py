@@ -166,3 +166,11 @@ def test_finishing_gives_up_only_data_that_an_operator_has_held():
     assert decision.may_join(node("n2"), BEGUN)
     assert not decision.may_join(node("n2", data()), BEGUN)
     assert not decision.may_join(node("n2", data(epoch=9), is_held=True), BEGUN)
+
+
+@pytest.mark.parametrize(
+    ("kept", "outgoing", "dispensable"), [(3, (), {"n4"}), (0, (), set()), (4, (), set()), (3, ("n4",), set())]
+)
+def test_only_learners_beside_all_the_kept_voters_are_dispensable(kept, outgoing, dispensable):
+    configuration = voters(3, learners=("n4", "n5"), standbys=("n5",), outgoing=outgoing)
+    assert node("n1", data(), configuration=configuration, kept_voters=kept).dispensable == dispensable
