@@ -7,7 +7,9 @@ from typing import Final, TypeVar
 from raftkv.admin.effects import changing
 from raftkv.codec.handshake import OBSERVER, Hello
 from raftkv.codec.operator_requests import Reply, Request
+from raftkv.errors import InvalidSettings
 from raftkv.server.operator_client import connect, exchange
+from raftkv.server.peer_encryption import CANNOT_ENCRYPT, can_encrypt
 from raftkv.server.settings import Address
 from raftkv.server.startup.join import INQUIRY_SECONDS
 from raftkv.server.tls import NodeTls
@@ -18,9 +20,19 @@ _READS: Final = ("Describe", "Read", "Check")
 
 
 class PeerPorts:
-    """The nodes whose peer addresses are `cluster`, by name."""
+    """The nodes whose peer addresses are `cluster`, by name.
+
+    Raises:
+        InvalidSettings: the requests would reach another machine without encryption, although there is a secret.
+    """
 
     def __init__(self, cluster: Mapping[str, Address], secret: bytes, tls: NodeTls | None) -> None:
+        remote = [address for address in cluster.values() if not address.is_loopback]
+        if remote and secret and tls is None and not can_encrypt():
+            raise InvalidSettings(
+                f"cannot encrypt the requests to {remote[0]} with the cluster secret: {CANNOT_ENCRYPT}; run the "
+                "command on another machine, or give the nodes and the command certificates"
+            )
         self.cluster = dict(cluster)
         self._secret = secret
         self._tls = tls
@@ -36,13 +48,13 @@ class PeerPorts:
             Unavailable: it does not answer.
             InvalidRequest: it refuses the credentials, or another node answers.
         """
-        inquiry, hello = await connect(name, self.cluster[name], self._secret, self._tls, as_name)
+        inquiry, hello = await connect(name, self.cluster[name], self._secret, self._tls, as_name, has_request=False)
         inquiry.transport.close()
         return hello
 
     async def hello_at(self, contact: Address, host: str) -> Hello:
         """Like `hello`, for whichever node answers at `host`, which is an address of `contact`."""
-        inquiry, hello = await connect(host, contact, self._secret, self._tls, host=host)
+        inquiry, hello = await connect(host, contact, self._secret, self._tls, host=host, has_request=False)
         inquiry.transport.close()
         return hello
 

@@ -61,7 +61,8 @@ class Listener(Struct, frozen=True):
         name: client, socket, sentinel, peer or admin.
         exposed: Whether other machines can reach it.
         authenticated: Whether it requires a password, the cluster secret or a certificate.
-        encrypted: Whether it accepts only TLS.
+        encrypted: Whether it accepts only TLS. The peer port may instead encrypt with the cluster secret; see
+            `NodeReport.plain_peers`.
     """
 
     name: str
@@ -145,6 +146,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         dial_failures: Why its last attempt to connect to each unreachable member failed.
         refusals: The members that run, but that refuse it or that it refuses, with the reason.
         connected_peers: The nodes that are connected to it, whether or not they report their health.
+        plain_peers: The nodes, also of other groups, with which it has a connection that is not encrypted.
         other_foundings: The nodes of a separately founded cluster that it is meeting, with what each side holds.
         backup_location_hashes: Nodes with the same `backup_to` have one of these in common. Empty without that
             setting.
@@ -184,6 +186,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
     dial_failures: dict[str, str] = {}
     refusals: dict[str, str] = {}
     connected_peers: list[str] = []
+    plain_peers: list[str] = []
     other_foundings: dict[str, str] = {}
     backup_location_hashes: list[str] = []
     outgrown: str = ""

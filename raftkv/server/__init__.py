@@ -36,6 +36,7 @@ Ports:
 - `running_host`: the answers of a running node.
 - `peer_link`: the connections to one of them, and when to dial it.
 - `peer_connection`: one connection, with its handshake.
+- `peer_encryption`: encrypts such a connection with the cluster secret.
 - `group_links`: the connections to the other groups of a sharded cluster.
 - `other_foundings`: remembers the peers whose data comes from another founding.
 - `topology`: decides which nodes to connect to.

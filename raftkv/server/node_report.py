@@ -8,6 +8,7 @@ from raftkv.codec.status import Listener, NodeReport
 from raftkv.node.assembly import NodeAssembly
 from raftkv.server.backup.schedule import BackupSchedule
 from raftkv.server.client_listener import ClientServer
+from raftkv.server.peer_encryption import can_encrypt
 from raftkv.server.settings import NodeSettings
 from raftkv.storage.wal.writer import WalWriter
 
@@ -64,9 +65,9 @@ def _listeners(settings: NodeSettings, node: NodeAssembly, clients: ClientServer
         if settings.sentinel is not None:
             exposed = not (settings.sentinel.is_loopback or clients.is_protected)
             found.append(Listener("sentinel", str(settings.sentinel), exposed, needs_login, encrypted))
-    peer_is_local = settings.peer.is_loopback and settings.peer_address.is_loopback
     needs_proof = settings.secret is not None or encrypted  # between nodes, TLS is mutual
-    found.append(Listener("peer", str(settings.peer), not peer_is_local, needs_proof, encrypted))
+    hides = encrypted or (settings.secret is not None and can_encrypt())
+    found.append(Listener("peer", str(settings.peer), settings.peer_port_is_reachable, needs_proof, hides))
     if settings.admin is not None:
         found.append(Listener("admin", str(settings.admin), not settings.admin.is_loopback, encrypted=encrypted))
     return found

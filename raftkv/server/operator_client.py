@@ -39,8 +39,12 @@ async def connect(
     as_name: str = OBSERVER,
     other_secrets: Sequence[bytes] = (),
     host: str = "",
+    *,
+    has_request: bool = True,
 ) -> tuple[Inquiry, Hello]:
     """Complete an inquiry with the node `name`, or with any at `host`, an address of `address`. The caller closes it.
+
+    It is encrypted if it `has_request`.
 
     Raises:
         Unavailable: it does not answer.
@@ -51,7 +55,7 @@ async def connect(
     handshake = Handshake(own, secret, "", lambda hello: None, other_secrets=other_secrets)
     try:
         async with asyncio.timeout(INQUIRY_SECONDS):
-            inquiry, hello = await open_inquiry(handshake, tls, address, host)
+            inquiry, hello = await open_inquiry(handshake, tls, address, host, has_request=has_request)
     except (HandshakeRefused, TlsError) as error:
         raise InvalidRequest(f"cannot connect to {name} at {address}: {error}") from error
     except (OSError, ProtocolError) as error:

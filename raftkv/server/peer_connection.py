@@ -6,6 +6,7 @@ acceptor `serves_readers`. `peer_link` pairs the connections, and `peer_transpor
 
 import asyncio
 import time
+from functools import partial
 from typing import Protocol, cast
 
 from msgspec import Struct
@@ -27,11 +28,13 @@ from raftkv.net.addresses import reach
 from raftkv.raft.messages import InstallSnapshot, MessageBase
 from raftkv.raft.types import Incarnation, NodeId
 from raftkv.server.operator_requests import OperatorRequests
+from raftkv.server.peer_encryption import EncryptedStream, wants_key
 from raftkv.server.peer_host import PeerHost
 from raftkv.server.settings import Address
 from raftkv.server.sockets import keep_alive, limit_unsent_bytes
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
+from raftkv.server.tls_stream import TlsStream
 from raftkv.support.events import EventLogger
 
 CONNECT_SECONDS = 2.0
@@ -93,6 +96,7 @@ class ConnectionOwner(Protocol):
     tls: NodeTls | None
     events: EventLogger
     from_groups: dict[Incoming, None]
+    plain: dict[Connection, Hello]
     host: PeerHost
     operator: OperatorRequests
     has_secret: bool
@@ -146,7 +150,7 @@ class Connection(asyncio.Protocol):
         limit_unsent_bytes(transport, UNSENT_BYTES, SILENCE_SECONDS * 1000)
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(HANDSHAKE_SECONDS, self.end, "the handshake took too long")
-        self._write(self._handshake.begin())
+        self._write(self._handshake.begin(encrypts=wants_key(transport)))
 
     def connection_lost(self, exc: Exception | None) -> None:
         if exc is not None:
@@ -161,9 +165,12 @@ class Connection(asyncio.Protocol):
         if self.ended:
             return
         try:
-            for payload in self._decoder.feed(data):
+            decoder = self._decoder
+            for payload in decoder.feed(data):
                 if self.hello is not None and not self.ended:
                     self.received(payload, self.hello)
+                elif decoder is not self._decoder:
+                    raise ProtocolError("something was sent before the encryption began")
                 elif not self.ended:
                     self._shake_hands(payload)
         except ProtocolError as error:
@@ -181,25 +188,34 @@ class Connection(asyncio.Protocol):
             self.reason = handshake.refusal
             self._finish()
             self.transport.close()
-        elif handshake.peer is not None and (
-            self.is_group_link or (self.dialed is None and handshake.peer.is_group_link)
-        ):
-            self.is_group_link = True
-            self._open(handshake.peer)
-        elif handshake.peer is not None and handshake.peer.is_other_epoch(handshake.own):
-            self.network.met_other_epoch(handshake.peer)
-            self.reason = "it belongs to another epoch of the cluster"
-            self._finish()
-            self.transport.close()  # not abort: the peer must receive this node's proof
-        elif handshake.peer is not None and not handshake.peer.is_inquiry:
-            objection = self.network.objection(handshake.peer)
-            if objection is not None:
-                self.end(objection)
-                return
-            self._open(handshake.peer)
+        elif (peer := handshake.peer) is not None:
+            self.is_group_link |= self.dialed is None and peer.is_group_link
+            if peer.is_other_epoch(handshake.own) and not self.is_group_link:
+                self.network.met_other_epoch(peer)
+                self.reason = "it belongs to another epoch of the cluster"
+                self._finish()
+                self.transport.close()  # not abort: the peer must receive this node's proof
+            elif key := handshake.key:
+                self._decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)  # without any plain bytes that followed the proof
+                admit, is_dialer = partial(self._admit, peer), self.dialed is not None
+                self.transport = EncryptedStream(self.transport, self, key, admit, is_dialer=is_dialer)
+            else:
+                self._admit(peer)
+
+    def _admit(self, peer: Hello) -> None:
+        if self.is_group_link:
+            self._open(peer)
+        elif peer.is_inquiry:
+            self._decoder.max_payload_bytes = MAX_OPERATOR_BYTES
+        elif (objection := self.network.objection(peer)) is not None:
+            self.end(objection)
+        else:
+            self._open(peer)
 
     def _open(self, hello: Hello) -> None:
         self.hello = hello
+        if not isinstance(self.transport, TlsStream):
+            self.network.plain[self] = hello
         self._decoder.max_payload_bytes = MAX_PAYLOAD_BYTES
         self._stop_timer()
         self.opened(hello)
@@ -215,6 +231,7 @@ class Connection(asyncio.Protocol):
         if not self.ended:
             self.ended = True
             self._stop_timer()
+            self.network.plain.pop(self, None)
             self.lost()
 
     def _stop_timer(self) -> None:
@@ -359,8 +376,6 @@ class Incoming(Connection):
     def _shake_hands(self, payload: Payload) -> None:
         if self._handshake.peer is None or payload.kind != KIND_OPERATOR or self._answering is not None:
             super()._shake_hands(payload)
-            if self._handshake.peer is not None and self.hello is None:  # an inquiry
-                self._decoder.max_payload_bytes = MAX_OPERATOR_BYTES
         else:
             self._stop_timer()
             self._answering = asyncio.ensure_future(self._answer(payload.data))

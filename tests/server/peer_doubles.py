@@ -136,8 +136,7 @@ class Stranger:
                 assert len(found) == 1
                 return found[0]
 
-    async def shake(self, own: NodeInfo, dialed: str | None, secret: bytes = SECRET) -> str | None:
-        """Complete one side of the handshake. Return the reason if it was refused."""
+    def handshake(self, own: NodeInfo, dialed: str | None, secret: bytes = SECRET) -> Handshake:
         hello = Hello(
             PROTOCOL_VERSION,
             own.cluster_id,
@@ -149,7 +148,11 @@ class Stranger:
             "p:1",
             b"n" * NONCE_BYTES,
         )
-        handshake = Handshake(hello, secret, dialed, lambda _: None)
+        return Handshake(hello, secret, dialed, lambda _: None)
+
+    async def shake(self, own: NodeInfo, dialed: str | None, secret: bytes = SECRET) -> str | None:
+        """Complete one side of the handshake, without an offer to encrypt. Return the reason if it was refused."""
+        handshake = self.handshake(own, dialed, secret)
         self.writer.write(handshake.begin())
         while handshake.peer is None and handshake.refusal is None:
             self.writer.write(handshake.receive(await self.payload()))
@@ -187,10 +190,12 @@ async def slow_peer(one: Node) -> tuple[Stranger, Stranger, asyncio.Server]:
 
 
 class Proxy:
-    """A TCP proxy to `target` whose connections can be broken."""
+    """A TCP proxy to `target` whose connections can be broken, and whose bytes can be read and changed."""
 
     def __init__(self, target: Address) -> None:
         self.target = target
+        self.seen = bytearray()
+        self.change = lambda data: data
         self.open: set[asyncio.StreamWriter] = set()
         self.address = NOWHERE
         self._tasks: set[asyncio.Task[None]] = set()
@@ -215,7 +220,8 @@ class Proxy:
     async def _pump(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
         try:
             while data := await source.read(5000):
-                sink.write(data)
+                self.seen += data
+                sink.write(self.change(data))
                 await sink.drain()
         except OSError:
             pass

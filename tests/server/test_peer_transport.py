@@ -498,9 +498,10 @@ def test_former_member_stays_connected_as_a_guest(run: Run) -> None:
         one.network.set_peers({"n1": one.address})
         assert one.network.send("n2", chunk(1))
         await two.journal.wait(lambda _: two.values == [chunk(1)], "the value")
+        dialing = one.network._links["n2"]._task
         await two.network.close()
         await one.journal.wait(lambda events: ("down", "n2") in events, "the disconnection")
-        await one.network._links["n2"]._task
+        await dialing
         assert not one.network._links
         again = Node(facts("n2", boot=2))
         address = await again.listen()

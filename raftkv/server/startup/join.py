@@ -20,6 +20,7 @@ from raftkv.errors import InvalidSettings, ProtocolError
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.net.addresses import await_addresses, reach
 from raftkv.raft.types import HardState, Incarnation, Member, NodeId
+from raftkv.server.peer_encryption import EncryptedStream, wants_key
 from raftkv.server.settings import Address, NodeSettings
 from raftkv.server.tls import NodeTls
 from raftkv.server.tls_port import dial_peer
@@ -123,14 +124,17 @@ async def shake_hands(handshake: Handshake, tls: NodeTls | None, contact: Addres
 
 
 async def open_inquiry(
-    handshake: Handshake, tls: NodeTls | None, contact: Address, host: str = ""
+    handshake: Handshake, tls: NodeTls | None, contact: Address, host: str = "", *, has_request: bool = False
 ) -> tuple[Inquiry, Hello]:
-    """Like `shake_hands`, but also return the connection, which the caller must close."""
+    """Like `shake_hands`, but also return the connection, which the caller must close.
+
+    Only one that `has_request` is encrypted. Nothing else follows a handshake, and the node may hang up after it.
+    """
     decoder = FrameDecoder(MAX_HANDSHAKE_BYTES)
     inquiry = await reach(host or contact.host, contact.port, CONNECT_SECONDS, partial(_open, tls, contact))
     transport = inquiry.transport
     try:
-        transport.write(handshake.begin())
+        transport.write(handshake.begin(encrypts=has_request and wants_key(transport)))
         while handshake.peer is None:
             data = await inquiry.reader.read(MAX_HANDSHAKE_BYTES)
             if not data:
@@ -139,6 +143,8 @@ async def open_inquiry(
                 transport.write(handshake.receive(payload))
                 if handshake.refusal is not None:
                     raise HandshakeRefused(handshake.refusal)
+        if key := handshake.key:
+            await inquiry.encrypt(key)
     except BaseException:
         transport.close()
         raise
@@ -152,15 +158,26 @@ class Inquiry(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.reader = asyncio.StreamReader()
+        self._settled = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.reader.set_transport(transport)
 
+    async def encrypt(self, key: bytes) -> None:
+        """Encrypt all that follows. Raises `OSError`."""
+        if not self.transport.is_closing():
+            self.reader = asyncio.StreamReader()  # without any plain bytes that followed the proof
+            self.connection_made(EncryptedStream(self.transport, self, key, self._settled.set, is_dialer=True))
+            await self._settled.wait()
+        if self.transport.is_closing():
+            raise self.reader.exception() or ConnectionError("the node closed the connection")
+
     def data_received(self, data: bytes) -> None:
         self.reader.feed_data(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._settled.set()
         if exc is None:
             self.reader.feed_eof()
         else:
