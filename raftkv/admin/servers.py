@@ -113,7 +113,11 @@ def client_settings(servers: str, timeout_s: float | None = None) -> Settings:
 
 
 def in_resolution_order(addresses: Sequence[Address]) -> Iterator[Address]:
-    """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish."""
+    """Yield `addresses` in order, but postpone those whose names are slow to resolve until their lookups finish.
+
+    A name leads to the first node that accepts a connection, which may be unable to serve. So if a name lists several
+    nodes, their own addresses follow at the end.
+    """
     names = [address.host for address in addresses if not (address.is_socket or is_numeric(address.host))]
     lookups = {name: RESOLVER.look_up(name) for name in names}
     waiting, started_s = list(addresses), time.monotonic()
@@ -126,3 +130,7 @@ def in_resolution_order(addresses: Sequence[Address]) -> Iterator[Address]:
             waiting.remove(ready)
             yield ready
     yield from waiting
+    for address in addresses:
+        hosts = RESOLVER.last_known(address.host)
+        if len(hosts) > len({":" in host for host in hosts}):  # one machine may have an address of each IP version
+            yield from (Address(host, address.port) for host in hosts)

@@ -8,11 +8,10 @@ of the connection pool.
 import math
 import os
 from collections.abc import Sequence
-from functools import partial
 from types import TracebackType
 from typing import Self, cast
 
-from raftkv.client.pool import Connection, _connect
+from raftkv.client.pool import Connection
 from raftkv.client.protocol import Broken, Exchange, Open, Slot, TlsBroken
 from raftkv.client.replies import Answer, ReplyReader, encode_request
 from raftkv.client.session import Session
@@ -48,7 +47,7 @@ class DirectConnection:
     def __init__(self, address: str, *, timeout_s: float = 5.0, tls: ClientTls | None = None) -> None:
         self.address = address
         self._timeout_s = timeout_s
-        self._conn = Connection(Slot(Session(os.urandom)), 0, ReplyReader, partial(_connect, tls=tls))
+        self._conn = Connection(Slot(Session(os.urandom)), 0, ReplyReader, None, tls)
         try:
             outcome = self._conn.do(Open(Address.of(address), timeout_s))
         except (ValueError, OverflowError) as error:

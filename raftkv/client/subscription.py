@@ -203,7 +203,10 @@ class Listener:
             if refusal.code not in REFUSALS:
                 raise refusal
             return str(refusal)
-        return self._lost if self._slot.address is None else None
+        if self._slot.address is None:
+            return self._lost
+        self._core.topology.answered(self._slot.address, self._core.clock())
+        return None
 
     def _process(self, outcome: Outcome) -> Generator[Effect, Outcome]:
         """Process received replies and a broken connection."""

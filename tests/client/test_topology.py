@@ -195,3 +195,48 @@ def test_a_client_that_is_to_stay_asks_nobody_else() -> None:
     assert topology.addresses == (A,)
     assert not topology.worth_following(B, 0.0)
     assert not topology.refresh_due(REFRESH_S * 2)
+
+
+def dialed(topology, count, choose=Topology.pick):
+    """The addresses that an outage tries. Each dial takes a second, and so outlasts the previous address's backoff."""
+    tried = []
+    for second in range(100, 100 + count):
+        tried.append(choose(topology, second))
+        topology.failed(tried[-1], second + 1)
+    return tried
+
+
+def test_each_address_is_tried_once_in_an_outage_whatever_has_failed_before():
+    topology = Topology((D,))
+    topology.adopt(THREE, 0)
+    for second in range(0, 50, 10):
+        topology.failed(D, second)
+    topology.answered(A, 60)
+    assert dialed(topology, 4) == [A, B, D, C]
+
+
+def test_members_that_failed_in_earlier_outages_come_before_the_url():
+    topology = Topology((D,))
+    topology.adopt(THREE, 0)
+    for member in THREE:
+        topology.failed(member, 0)
+    topology.answered(A, 10)
+    topology.failed(A, 100)
+    assert topology.pick(100) in (B, C)
+
+
+@pytest.mark.parametrize("size", [3, 5, 12])
+@pytest.mark.parametrize("policy", [None, "round-robin", "random"])
+def test_the_url_is_tried_after_two_members_of_any_cluster(size, policy):
+    topology, rng = Topology((D,)), random.Random(1)
+    topology.adopt([Address(f"10.0.0.{number}", 7001) for number in range(size)], 0)
+    choose = (lambda topology, now_s: topology.spread(policy_of(policy), now_s, rng)) if policy else Topology.pick
+    assert dialed(topology, 3, choose)[-1] == D
+
+
+def test_a_stale_url_costs_one_dial_while_a_majority_may_run():
+    members = [Address(f"10.0.0.{number}", 7001) for number in range(5)]
+    topology = Topology(NODES)
+    topology.adopt(members, 0)
+    topology.set_leader(members[0])
+    assert [address in members for address in dialed(topology, 4)].count(False) == 1
