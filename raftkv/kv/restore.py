@@ -60,13 +60,16 @@ def begin_restored_state(
         keeps_location: keep a stored `backup_to`, because the result is known to take the original's place.
 
     Raises:
-        BackupError: the state already has a number that is not below `now_us`, so the clock is wrong.
+        BackupError: the state already has a number that is not below `now_us`, so a clock is or was wrong.
         StorageError: the store failed.
     """
     before = read_position(store)
     _end_leases(store, before)
-    if highest_number(store) >= now_us:
-        raise BackupError("this machine's clock is behind an earlier restore of the cluster; correct it and try again")
+    if (ahead_us := highest_number(store) - now_us) >= 0:
+        raise BackupError(
+            "this machine's clock is behind an earlier restore of the cluster; correct it and try again. If it is "
+            f"correct, try again in {ahead_us // 60_000_000 + 1} min, or restore the cluster's continuous backup"
+        )
     writes: Writes = dict.fromkeys(_counters(store), u64(now_us))
     # An empty history that begins at the base: every older watch position is reported as compacted.
     writes[HISTORY_EXTENT] = msgspec.msgpack.encode(history.Extent(revision=now_us, compacted=now_us))

@@ -52,6 +52,12 @@ def test_a_rollback_may_bring_writes_back_while_a_start_restores():
     assert life.has_overlapped
 
 
+def test_a_cluster_is_recovered_after_a_run_that_wrote_nothing():
+    life = Life(300000824)
+    life.run()
+    assert life.store.counts["recoveries"]
+
+
 def test_a_cluster_that_restored_a_state_without_a_founding_id_is_recovered():
     life = Life(200000020)
     life.run()

@@ -210,6 +210,16 @@ def test_a_run_that_wrote_nothing_reports_no_loss(tmp_path, backups):
     assert "backup_log_incomplete" not in [event["event"] for event in events]
 
 
+def test_a_run_that_writes_nothing_leaves_the_next_runs_numbers_at_the_clock(tmp_path, backups, monkeypatch):
+    """Numbers that are ahead of the clock would keep the next full backup from being restored by hand."""
+    monkeypatch.setattr("raftkv.backup.full.unpack.CLOCK_TOLERANCE_MS", 0)  # in place of a minute between the runs
+    count_run(tmp_path / "first", backups)
+    with logging_node(tmp_path / "idle", backups, restore_if_empty=True) as node:
+        eventually(lambda: node.status().report.last_backup_ms)
+    with logging_node(tmp_path / "next", backups, restore_if_empty=True) as node:
+        assert wait_for_backup(node) < time.time_ns() // 1000
+
+
 def test_a_start_with_a_fast_clock_blocks_no_later_one(tmp_path, backups, monkeypatch):
     def revision(name):
         with logging_node(tmp_path / name, backups, restore_if_empty=True) as node:

@@ -97,6 +97,8 @@ class Replay:
         self._apply_pieces(machine, lambda: progress(rows + machine.applied_index - first, total))
         if self.plan.pieces:
             reached_ms = machine.clock_ms + machine.offsets.cluster_ms
+            if machine.clock_ms == self.source.clock_ms:  # no entry had a time, so the full backup's date still holds
+                reached_ms = self.source.created_ms
             self.source = replace(self.source, created_ms=reached_ms, clock_ms=machine.clock_ms, **state_facts(store))
         self.check_none_newer(self.source.created_ms)
 
