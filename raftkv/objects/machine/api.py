@@ -41,9 +41,11 @@ class Machine(MachineBase):
       declares now. If that class or field is gone, a decimal arrives as text, and an enum's member as its value.
 
     Keep each saved enum in the machine's module until the state is migrated. A snapshot identifies a declared enum only
-    by the names of its members, so exactly one of your enums must share a name with the saved enum. Otherwise, for
-    example if you have renamed all the members, the machine does not open. The error then shows a line to add to your
-    class, such as ``saved_enums = {"tickets[]": Status}``. Write that line without an annotation.
+    by the names of its members, so exactly one of your enums must share a name with the saved enum, and it must not
+    have both gained and lost names. Otherwise, for example if you have renamed a member, the machine does not open. The
+    error then shows a line to add to your class, such as ``saved_enums = {"tickets[]": Status}``. Write that line
+    without an annotation. If you delete the enum too early, another enum is taken for it if that one has all of the
+    saved names, or only saved names.
 
     A hook with the former name ``migrate_state`` expects text, and the values of enums. So the machine does not open
     with that hook if the state has enum members, decimals, UUIDs, bytearrays, dates, times, timedeltas or naive

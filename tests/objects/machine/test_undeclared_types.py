@@ -159,12 +159,22 @@ def test_a_hook_gets_the_members_of_an_edited_enum_by_name_and_a_deleted_one_as_
 
 @pytest.mark.parametrize(
     "others",
-    [[], ["LOW HIGH", "LOW HIGH"], ["LOW HIGH", "LOW MEDIUM"], ["LOW MEDIUM", "LOW HIGH ALL"]],
+    [[], ["LOW MEDIUM"], ["LOW HIGH", "LOW HIGH"], ["LOW HIGH", "LOW MEDIUM"], ["LOW MEDIUM", "LOW HIGH ALL"]],
 )
 def test_a_hook_is_refused_unless_one_enum_is_the_saved_one(others):
     old = Enum("Priority", "LOW HIGH")
     with pytest.raises(UnknownFormat, match=r"needs the enum that the field part\[\] had"):
         given_to_hook([*old], list[old], *(Enum("Other", members) for members in others))
+
+
+def test_a_hook_gets_an_enum_that_has_gained_and_lost_names_only_if_the_class_names_it():
+    old, new, given = Enum("Light", {"ON": "on", "OFF": "off"}), Enum("Light", {"ON": "on", "DARK": "off"}), []
+    edited = release(Any, new, field="new", hook=lambda saved: given.append(saved["part"]) or {})
+    with pytest.raises(UnknownFormat, match=r"may be Light, or one that you have deleted.*saved_enums"):
+        reopened([*old], list[old], edited)
+    type(edited.machine).saved_enums = {"part[]": new}
+    reopened([*old], list[old], edited)
+    assert given == [[new.ON, new.DARK]]
 
 
 @pytest.mark.parametrize("is_declared_now", [False, True])

@@ -144,7 +144,7 @@ class _Recovery:
         if "enum" not in names:
             return None
         if path not in self._enums:
-            self._enums[path] = self._enums_at(path)
+            self._enums[path] = [self._enum_for_hook(path)] if self._everywhere else self._enums_at(path)
         member = self._member_for_hook(value, path) if self._everywhere else self._member(value, path)
         return None if member is None else self._finder.find(member, value, UNTYPED)
 
@@ -163,15 +163,7 @@ class _Recovery:
 
     def _member_for_hook(self, value: Any, path: str) -> Enum | None:
         """Return the member that has the saved name, or else a new one with `value`. A deleted member has neither."""
-        if not self._enums[path]:
-            raise missing_enum(f"the enum that the field {path} had")
-        enum, *others = self._enums[path]
-        if others:
-            names = " or ".join(sorted(each.__name__ for each in self._enums[path]))
-            raise HookRefused(
-                f"the migration needs the enum that the field {path} had, which may be {names}; name it in the class "
-                f"{self._kind.__name__} with the line `saved_enums = {{{path!r}: TheEnum}}`, or add that item to it"
-            )
+        [enum] = self._enums[path]
         member: Enum | None = enum.__members__.get(member_name(self._shape, path, value))
         if member is None:
             with suppress(ValueError, LookupError):  # the latter from an enum's `_missing_`
@@ -179,18 +171,35 @@ class _Recovery:
                     member = enum(value)
         return member
 
-    def _enums_at(self, path: str) -> list[Any]:
-        """Return the known enums that may be the one saved at `path`: any that shares a member's name with it.
+    def _enum_for_hook(self, path: str) -> Any:
+        """Return the enum that was saved at `path`: the one that the class names, or the only one that is similar.
 
-        For a hook, the class may say which it is. Without one, an unchanged enum rules out those that have both gained
-        and lost members.
+        One that has both gained and lost names may be unrelated, and only share a common name such as ACTIVE.
         """
-        if self._everywhere and (stated := getattr(self._kind, "saved_enums", {}).get(path)):
-            return [kind for kind in self._known if kind is stated and issubclass(kind, Enum)]
-        members = enum_members(self._shape, path)
-        saved, named = {*members.values()}, self._finder.known.names
+        missing = missing_enum(f"the enum that the field {path} had")
+        if stated := getattr(self._kind, "saved_enums", {}).get(path):
+            if any(kind is stated and issubclass(kind, Enum) for kind in self._known):
+                return stated
+            raise missing
+        if not (related := self._related_enums(path)):
+            raise missing
+        if len(related) == 1 and all(related.values()):
+            return next(iter(related))
+        names = " or ".join(sorted(each.__name__ for each in related))
+        raise HookRefused(
+            f"the migration needs the enum that the field {path} had, which may be {names}, or one that you have "
+            f"deleted and must define again; name it in the class {self._kind.__name__} with the line "
+            f"`saved_enums = {{{path!r}: TheEnum}}`, or add that item to it"
+        )
+
+    def _enums_at(self, path: str) -> list[Any]:
+        """Return the enums that may be the one saved at `path`. An unchanged one rules out the less similar ones."""
+        members, related = enum_members(self._shape, path), self._related_enums(path)
+        has_unchanged = any(self._known[kind] == members for kind in related)
+        return [kind for kind, is_similar in related.items() if is_similar or not has_unchanged]
+
+    def _related_enums(self, path: str) -> dict[Any, bool]:
+        """Return the enums that share a name with the saved one, and whether each has only gained or only lost names."""
+        saved, named = {*enum_members(self._shape, path).values()}, self._finder.known.names
         names = {kind: {*own.values()} for kind, own in self._known.items() if issubclass(kind, Enum) and named[kind]}
-        related = [kind for kind, own in names.items() if own & saved]
-        if self._everywhere or all(self._known[kind] != members for kind in related):
-            return related
-        return [kind for kind in related if names[kind] <= saved or names[kind] >= saved]
+        return {kind: own <= saved or own >= saved for kind, own in names.items() if own & saved}
