@@ -38,6 +38,8 @@ def test_the_lowest_of_the_affinity_and_the_quotas_counts(tmp_path, monkeypatch,
         ("0::/", {"memory.max": "max"}, -1, physical_bytes()),
         ("0::/a/b", {"a/memory.max": "5000", "a/b/memory.max": "max"}, -1, 5000),
         ("4:memory:/host/path", {"memory/memory.limit_in_bytes": "6000"}, 7000, 6000),
+        ("4:memory:/ecs/task", {"memory/memory.stat": "rss 1\nhierarchical_memory_limit 4000\ncache 2"}, -1, 4000),
+        ("0::/", {"memory.stat": "anon 1\nfile 2"}, -1, physical_bytes()),
         ("0::/", {"memory.max": "8000"}, 7000, 7000),
     ],
 )
