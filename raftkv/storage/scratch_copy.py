@@ -2,7 +2,8 @@
 
 Opening a log or a state repairs and rewrites files, so a reader opens this copy instead. It needs only the right to read
 the original, and little space: a file is a symbolic link until something writes to it. RocksDB writes its files by
-itself, so those of them that can change are copied at once.
+itself, so those of them that can change are copied at once. Open the state without compactions, which would rewrite the
+linked tables into the copy.
 """
 
 import os
@@ -11,8 +12,8 @@ from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from raftkv.errors import StorageError
-from raftkv.storage.disk import LOCK_PATH, OsFile, lock_for_reading, storage_error
+from raftkv.errors import DiskFull, StorageError
+from raftkv.storage.disk import IN_MEMORY, LOCK_PATH, OsFile, lock_for_reading, storage_error
 from raftkv.storage.ephemeral_disk import EphemeralDisk
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
 
@@ -31,10 +32,11 @@ class ScratchCopy(EphemeralDisk):
             self._reading = cleanup.enter_context(lock_for_reading(original))
             super().__init__()
             cleanup.callback(super().destroy)
+            self._cleanup = cleanup.pop_all()
+        with self.destroyed_on_error():
             for name in names:
                 if name != LOCK_PATH:
                     _mirror(original.absolute() / name, self.root / name)
-            self._cleanup = cleanup.pop_all()
 
     def destroy(self) -> None:
         """Delete the copy, and release the original."""
@@ -47,7 +49,15 @@ class ScratchCopy(EphemeralDisk):
         try:
             yield
         except BaseException as error:
-            if isinstance(error, StorageError):
+            if isinstance(error, DiskFull):
+                place = self.root.parent
+                remedy = "free some space there" + (
+                    "" if place == IN_MEMORY else ", or set TMPDIR to another directory"
+                )
+                error.args = (
+                    f"no space left in {place} for a temporary copy of the log in {self._original}: {remedy}",
+                )
+            elif isinstance(error, StorageError):
                 error.args = tuple(_renamed(one, self.root, self._original) for one in error.args)
             self.destroy()
             raise

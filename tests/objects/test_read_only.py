@@ -1,6 +1,7 @@
 """A read-only node shows the data of a stopped one, and changes and contacts nothing."""
 
 import asyncio
+import errno
 import os
 import shutil
 
@@ -12,11 +13,16 @@ from structlog.testing import capture_logs
 import raftkv
 from raftkv import Node, ReplicatedDict
 from raftkv.admin import servers
+from raftkv.errors import DiskFull
 from raftkv.kv.acl.check import denial
 from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import SPECS
 from raftkv.server import read_only
 from raftkv.server.recovery import survivor
+from raftkv.server.startup import data_directory
+from raftkv.storage import ephemeral_disk
+from raftkv.storage.disk import OsDisk
+from raftkv.storage.state.rocksdb import StoreSettings
 from raftkv_cli.main import main
 from tests.objects.conftest import node_at
 
@@ -198,3 +204,33 @@ def test_the_name_of_a_stopped_nodes_directory_means_it_unless_a_host_has_that_n
     monkeypatch.setattr(servers, "_is_host", lambda name: is_host)
     assert (servers.with_socket(stopped.name) == stopped.name) is is_host
     assert is_host or "--read-only" in command("get", "flags", "--server", stopped.name, "--timeout", "0.01").output
+
+
+@pytest.mark.long
+def test_it_rewrites_no_table_although_a_compaction_is_due(tmp_path, monkeypatch, own_logging):
+    """The copy is usually in memory, so a compaction could fill that with all the data."""
+    with monkeypatch.context() as patch:
+        patch.setattr(data_directory, "StoreSettings", lambda **limits: StoreSettings(**limits | {"compacts": False}))
+        for run in range(10):
+            with node_at(tmp_path) as node:
+                node.client.set("run", run)
+    tables = {table.name for table in tmp_path.rglob("*.sst")}
+    assert len(tables) >= 8
+    with Node(tmp_path, read_only=True) as reader:
+        assert reader.client.get("run") == b"9"
+        copy = reader._run._server._directory.disk.root
+        assert {table.name for table in copy.rglob("*.sst") if table.is_symlink()} == tables
+
+
+@pytest.mark.parametrize("full_at", ["CURRENT", ".log"])
+def test_a_lack_of_temporary_space_names_the_place_and_tmpdir(stopped, tmp_path, monkeypatch, full_at):
+    def copy_or_fail(source, target, copy=shutil.copyfile):
+        if str(target).endswith(full_at):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        copy(source, target)
+
+    monkeypatch.setattr(ephemeral_disk, "_parent_directory", lambda: OsDisk(tmp_path))
+    monkeypatch.setattr(shutil, "copyfile", copy_or_fail)
+    with pytest.raises(DiskFull, match=f"in {tmp_path} .* {stopped}: .*TMPDIR"):
+        Node(stopped, read_only=True).start()
+    assert not os.listdir(tmp_path)
