@@ -35,7 +35,8 @@ async def read_whole(owner: Replicated, *, with_values: bool) -> Page:
     """
     pages = await owner._client().hlen(owner.name) // PAGE_ITEMS
     client = (owner.within(min(owner._seconds() * (pages + 1), LONGEST_TIMEOUT_S)) if pages else owner)._client()
-    return await client.hgetall(owner.name) if with_values else dict.fromkeys(await client.hkeys(owner.name), b"")
+    with owner._reading_whole():
+        return await client.hgetall(owner.name) if with_values else dict.fromkeys(await client.hkeys(owner.name), b"")
 
 
 async def read_page(owner: Replicated, cursor: int, prefix: str = "") -> tuple[int | None, Page]:
