@@ -96,3 +96,31 @@ def test_entries_of_a_stream_are_encoded_together(monkeypatch, other):
     monkeypatch.setattr(resp_chunked, "_weight", lambda reply, most: weighed.append(reply) or weight(reply, most))
     assert b"".join(taken(wanted, 3)) == expected
     assert len(weighed) < 50
+
+
+MEMBERS = [b"%d%%b\r\n" % number for number in range(40)]
+SCORES = [0.0, -0.0, 1.5, 1e300, float("inf")] * 8
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize(
+    ("reply", "is_bulk"),
+    [
+        (MEMBERS, True),
+        (SetReply(MEMBERS), True),
+        (dict(zip(MEMBERS, MEMBERS, strict=True)), True),
+        (Pairs([*zip(MEMBERS, SCORES, strict=True)]), True),
+        ([[member, [b"field", member]] for member in MEMBERS], True),
+        (Pairs([*zip(MEMBERS, MEMBERS, strict=True)]), False),
+        (Pairs([(1, 1.0)]), False),
+        ([*MEMBERS, None], False),
+        ([*MEMBERS, b"v" * 512], False),
+        ([b"v"] * (CHUNK_VALUES + 1), False),
+        ([], False),
+        (b"v", False),
+    ],
+)
+def test_the_usual_collections_are_encoded_in_bulk(reply, is_bulk, protocol):
+    assert resp_chunked.encode_collection(reply, protocol) == encode_replies([reply], protocol) * is_bulk
+    mixed = [reply, reply, 1, reply, [None], reply]
+    assert b"".join(taken(mixed, protocol)) == encode_replies(mixed, protocol)
