@@ -1,7 +1,8 @@
 """How the cost of commands grows with the size of a sorted set or a string, and with a store's history.
 
 Each figure is a ratio of CPU times within one run. The commands run on a state machine and its RocksDB store in this
-process, so no constant cost of the network or the log dilutes the ratios.
+process, so no constant cost of the network or the log dilutes the ratios. Only `repeated_reads` lets the machine keep
+replies, which would hide the other costs.
 """
 
 import random
@@ -24,6 +25,7 @@ from raftkv_bench.results import Recorder
 RANKS: Final = "Ranks in large sorted sets"
 CHURN: Final = "Collections after churn"
 STRINGS: Final = "Small operations on long strings"
+REPEATED: Final = "Repeated reads of a collection"
 
 _LIVE: Final = 500
 """The elements that a churned collection holds."""
@@ -70,12 +72,22 @@ STRING_WRITES: Final = {
 }
 KEY_LISTINGS: Final = {"SCAN": "SCAN 0 COUNT 1000", "KEYS": "KEYS page7*", "DBSIZE": "DBSIZE"}
 
+REPEATED_READS: Final = {
+    "unchanged hash": "HGETALL hash",
+    "unchanged sorted set": "ZREVRANGE top 0 99 WITHSCORES",
+    "unchanged stream": "XREVRANGE stream + - COUNT 100",
+}
+CHANGED: Final = "sorted set that changes before each read"
+POLL: Final = "poll whose bound moves"
+
 
 class _Machine:
     """Applies requests to a state machine as a node would."""
 
-    def __init__(self, store: RocksStore) -> None:
+    def __init__(self, store: RocksStore, keeps_replies: bool) -> None:
         self._machine = KvMachine(store)
+        if not keeps_replies:
+            self._machine.repeated = None
         self._next = 1
         self.flush = store.flush
 
@@ -99,11 +111,11 @@ def _check(reply: Reply) -> None:
 
 
 @contextmanager
-def _machine(path: Path) -> Iterator[_Machine]:
+def _machine(path: Path, *, keeps_replies: bool = False) -> Iterator[_Machine]:
     path.parent.mkdir(parents=True, exist_ok=True)
     store = RocksStore(path)
     try:
-        yield _Machine(store)
+        yield _Machine(store, keeps_replies)
     finally:
         store.close()
 
@@ -182,6 +194,24 @@ def churn(directory: Path, recorder: Recorder, *, updates: int, deletions: int) 
     recorder.set_status(f"deleting {deletions:,} collections")
     first = statistics.median(_deletion_seconds(directory / f"first{number}", 30) for number in range(5))
     recorder.figure(DELETION, _deletion_seconds(directory / "all", deletions) / first, "x fresh")
+
+
+def repeated_reads(directory: Path, recorder: Recorder) -> None:
+    """Compare a machine that keeps replies with one that does not, also where keeping them cannot help."""
+    with _machine(directory / "kept", keeps_replies=True) as kept, _machine(directory / "fresh") as fresh:
+        for machine in (kept, fresh):
+            _update(machine, _LIVE)
+        unit = "x without the cache"
+        for name, request in REPEATED_READS.items():
+            recorder.figure(name, _ratio(kept.read, [request] * _SAMPLES, fresh.read, [request] * _SAMPLES), unit)
+        spent = {kept: 0.0, fresh: 0.0}
+        for number in range(_SAMPLES):
+            for machine in (kept, fresh) if number % 2 else (fresh, kept):
+                machine.write("ZINCRBY top 1 e0")
+                spent[machine] += _seconds(machine.read, ["ZREVRANGE top 0 99 WITHSCORES"])
+        recorder.figure(CHANGED, spent[kept] / spent[fresh], unit)
+        polls = [f"ZRANGEBYSCORE top -inf {5_000 + now} LIMIT 0 10" for now in range(10 * _SAMPLES)]
+        recorder.figure(POLL, _ratio(kept.read, polls, fresh.read, polls), unit)
 
 
 def _update(machine: _Machine, updates: int) -> None:

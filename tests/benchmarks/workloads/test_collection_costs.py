@@ -28,5 +28,6 @@ def test_every_target_gets_a_figure(tmp_path, monkeypatch):
     collection_costs.ranks(tmp_path, recorder, small=200, large=400)
     collection_costs.churn(tmp_path, recorder, updates=150, deletions=5)
     collection_costs.strings(tmp_path, recorder, length=1_000, pages=3)
+    collection_costs.repeated_reads(tmp_path / "repeated", recorder)
     assert [*recorder.figures] == [target.row.label.partition(",")[0] for target in COLLECTION_TARGETS]
     assert min(recorder.figures.values()) > 0
