@@ -16,7 +16,8 @@ committed an entry of T. That index covers every write acknowledged before the r
 3. So only terms up to T had committed anything, and the commit index covers those.
 
 Step 1 needs the follower's memory: a wiped node has another incarnation, and a restored or uncertain one sends no term.
-It holds only for reads older than the request, however late that arrives, so no other read shares the index.
+It holds only for reads older than the request, however late that arrives, so no other read shares the index. The leader
+uses the same rule for reads of its own: after they have arrived, it asks a follower, the *witness*, for its term.
 
 A *lease* starts at the beginning of a round. If a quorum then promised not to vote for an election timeout, no other
 leader can exist until the lease ends. The leader counts a node's reply as a promise only if the node has the

@@ -35,6 +35,8 @@ ISOLATIONS = swarm_with(Rates(partition=900), fault_phase_ms=2_500)
 
 PAUSES = swarm_with(Rates(pause=200, transfer=100), fault_phase_ms=2_000)
 LEADER_TRANSFERS = swarm_with(Rates(transfer=120, partition=500), fault_phase_ms=2_500)
+READS_DURING_TRANSFERS = replace(swarm_with(Rates(transfer=250)), load=replace(QUIET.load, clients=12, pipeline=1))
+"""So many clients that some do not wait for a write, and read at a leader that has missed its successor's election."""
 CRASHES_IN_OPERATIONS = swarm_with(
     Rates(crash_in_operation=80, lose_state=300, kill=900, compact=150), tuning=COMPACTING, fault_phase_ms=5_000
 )

@@ -4,6 +4,7 @@
 - `durability`: votes, acknowledgements and commits against the contents of the disks.
 - `divergence`: only replicas with a wrong state are quarantined.
 - `clock`: the time stamps in the log.
+- `read_indexes`: a read index that a witness has confirmed covers every earlier commit.
 - `ranks`: the rank indexes of sorted sets against their members.
 - `chunks`: the chunks of long strings against their value rows.
 - `versions`: the machine versions in the log during rolling upgrades.

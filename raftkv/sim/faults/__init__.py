@@ -23,7 +23,8 @@ The faults, by target:
   shrinks.
 - Quotas (10% of seeds): a node's quota runs short, so that the registry's history is trimmed.
 - State machine: a replica writes one extra row that no command reads, so only its digest differs.
-- Operators: leadership transfer, log compaction, replacing a directory when a node asks for it.
+- Operators: leadership transfer, whose election the old leader may miss; log compaction; replacing a directory when a
+  node asks for it.
 - Autopilot: a node stays down long enough to be removed; ephemeral nodes and readers join, close and are cut off.
 - Settings (10% of seeds): several operators change the stored settings at once, and one voter has odd backup settings.
 - Membership (35% of seeds): joins, removals, replacements, promotions and demotions, also several at once.

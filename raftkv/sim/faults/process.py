@@ -10,6 +10,9 @@ from raftkv.sim.node import SimNode
 
 DOWN_JUMP = 0.15
 """The fraction of clock steps that happen while the whole cluster is down."""
+DEAF_TRANSFERS = 0.3
+"""The fraction of leadership transfers after which the old leader loses Raft's messages for `DEAF_US`."""
+DEAF_US = 200_000
 YEAR_MS = 365 * 86_400_000
 MAX_CLOCK_RATE = 1.25
 
@@ -87,10 +90,11 @@ def pause(context: FaultContext, rng: random.Random) -> None:
 
 
 def transfer(context: FaultContext, rng: random.Random) -> None:
-    """Request a leadership transfer."""
+    """Request a leadership transfer. Some leaders then miss the election, and still try to serve reads."""
     for node in context.nodes:
         if node.serves and node.replica.role == "leader":
             context.fired(node, "transfer")
+            node.deaf_after_transfer_us = DEAF_US if rng.random() < DEAF_TRANSFERS else 0
             node.run(lambda node=node: node.transfer(None))  # type: ignore[misc]
             return
 
