@@ -14,7 +14,7 @@ from raftkv.server.settings import NodeSettings
 from raftkv.support.text.files import expand_path, tilde_warning
 from raftkv.support.text.terminal import printable
 from raftkv_cli.commands.cluster_config import get_command, set_command, unset_command
-from raftkv_cli.commands.node import apply_founding_default, settings_from
+from raftkv_cli.commands.node import apply_default_name, apply_founding_default, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.node_password import ignored_password
@@ -169,6 +169,7 @@ def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:
     that. For a secret, only the path of its file is shown.
     """
     found_in(ctx).raise_problems(also_missing=False)
+    apply_default_name(ctx)
     apply_founding_default(ctx)
     rows = [_row(ctx, one) for one in ctx.command.params if isinstance(one, Setting)]
     if as_json:
