@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import Corrupt, DirectoryInUse, InvalidRequest, InvalidSettings
-from raftkv.kv.acl.users import ALL_CHANNELS, ALL_KEYS, DEFAULT, SUMMARY, USERS, Selector, Summary, User, UserTable
+from raftkv.kv.acl.users import DEFAULT, READ_ONLY_DEFAULT, SUMMARY, USERS, Summary, UserTable
 from raftkv.kv.cluster_settings import SETTINGS_ROW
 from raftkv.kv.coordination.rows import prefix_end
 from raftkv.kv.encoding import CONFIGURATION_ROW
@@ -43,8 +43,6 @@ from raftkv.support.events import EventLogger
 _REFUSAL: Final = Failure(
     "READONLY", "the node is read-only, so nothing changes; start it normally to write or to wait"
 )
-_COMMANDS: Final = (b"+@all -@write -@admin -raftkv.import +raftkv.htrack +raftkv.backup +role +config|get").split()
-_READER: Final = User(DEFAULT, True, True, (), (Selector(tuple(_COMMANDS), ALL_KEYS, ALL_CHANNELS),))
 
 
 def readable_copy(original: Path, settings: NodeSettings, events: EventLogger) -> OsDisk:
@@ -106,12 +104,12 @@ def _apply_log(data: SurvivorData, original: Path, configuration: Configuration,
 
 def _detach(store: Store, begin: SnapshotMeta) -> UserTable:
     """Replace the members and the users of the original cluster, and drop its stored settings. Return the users."""
-    users = UserTable(Summary(begin.index, count=1), (_READER,))
+    users = UserTable(Summary(begin.index, count=1), (READ_ONLY_DEFAULT,))
     writes: Writes = {
         CONFIGURATION_ROW: encode_configuration(begin.configuration),
         SETTINGS_ROW: None,
         SUMMARY.prefix: msgspec.msgpack.encode(users.summary),
-        USERS.prefix + DEFAULT: msgspec.msgpack.encode(_READER),
+        USERS.prefix + DEFAULT: msgspec.msgpack.encode(READ_ONLY_DEFAULT),
     }
     store.write(writes, [(USERS.prefix, prefix_end(USERS.prefix))])
     return users

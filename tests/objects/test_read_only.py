@@ -15,6 +15,7 @@ from raftkv import Node, ReplicatedDict
 from raftkv.admin import servers
 from raftkv.errors import DiskFull
 from raftkv.kv.acl.check import denial
+from raftkv.kv.acl.users import READ_ONLY_DEFAULT
 from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import SPECS
 from raftkv.server import read_only
@@ -121,7 +122,7 @@ def test_the_only_writes_that_pass_are_checked_inside_or_change_no_data():
         spec.name
         for spec in SPECS.values()
         if spec.kind is Kind.WRITE and not spec.subcommands
-        if denial(read_only._READER, [spec.name.encode(), *[b"1"] * (abs(spec.arity) - 1)]) is None
+        if denial(READ_ONLY_DEFAULT, [spec.name.encode(), *[b"1"] * (abs(spec.arity) - 1)]) is None
     }
     scripts = {f"{name}{suffix}" for name in ("eval", "evalsha", "fcall") for suffix in ("", "_ro")}
     assert allowed == scripts | {"raftkv.exec", "raftkv.once", "raftkv.session", "raftkv.htrack"}
@@ -196,6 +197,7 @@ def test_a_command_reads_a_stopped_node(stopped, words, monkeypatch):
     result = command(*words.split(), "--server", stopped.name, "--read-only", *["KEYS", "*"] * (words == "shell"))
     assert result.exit_code == 0, result.output
     assert " " in words or "flags" in result.stdout
+    assert "users" not in result.stderr
 
 
 @pytest.mark.parametrize("is_host", [False, True])

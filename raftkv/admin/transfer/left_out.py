@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from raftkv.admin.transfer.snapshot import Snapshot, keyspace_of
-from raftkv.kv.acl.users import USERS
+from raftkv.kv.acl.users import DEFAULT, READ_ONLY_DEFAULT, USERS
 from raftkv.kv.cluster_settings import NO_SETTINGS, SETTINGS_ROW, decode_settings
 from raftkv.kv.coordination import rows, tasks
 from raftkv.kv.coordination.task_namespaces import ALL, OF_DATABASE, SHARED
@@ -26,6 +26,8 @@ def left_out(snapshots: Iterable[Snapshot], *, has_registry: bool) -> Iterator[s
     for snapshot in filter(_is_home, snapshots):
         for kind, prefixes in _PREFIXES.items():
             count = sum(snapshot.count(prefix, rows.prefix_end(prefix)) for prefix in prefixes)
+            if kind == "users" and USERS.get(keyspace_of(snapshot), DEFAULT) == READ_ONLY_DEFAULT:
+                count -= 1
             if count and not (has_registry and kind == "registry keys"):
                 yield f"{kind} ({count:,})"
         if decode_settings(snapshot.get(SETTINGS_ROW)) != NO_SETTINGS:

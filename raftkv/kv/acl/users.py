@@ -63,6 +63,9 @@ class User(Struct, frozen=True, array_like=True):
 
 OPEN_DEFAULT: Final = User(DEFAULT, True, True, (), (EVERYTHING,))
 """The default user until it is changed."""
+_READING: Final = b"+@all -@write -@admin -raftkv.import +raftkv.htrack +raftkv.backup +role +config|get".split()
+READ_ONLY_DEFAULT: Final = User(DEFAULT, True, True, (), (Selector(tuple(_READING), ALL_KEYS, ALL_CHANNELS),))
+"""The only user of a read-only node, in place of the cluster's."""
 
 _OWNER: Final = User(OWNER, selectors=(EVERYTHING,))
 
