@@ -3,11 +3,15 @@
 Commands count the elements that they visit, but a command may also look up many keys, long names, or the same long
 value many times. This charge moves such a read off the event loop, and ends it at the limit for background reads. It is
 not a machine rule, because reads change nothing.
+
+It also adds the `ORDERED` rows to `read_bytes`, which bounds the replies of a loop iteration. They hold the registry, the
+histories of watches, tasks and libraries. An entry's `read_bytes` is a machine rule, and leaves them out.
 """
 
 from collections.abc import Iterator
 from typing import Final
 
+from raftkv.kv.encoding import ORDERED
 from raftkv.kv.keyspace import ONE_VISIT_BYTES, SEEK_STEPS, Keyspace
 
 _FREE_STEPS: Final = 4_000
@@ -15,6 +19,8 @@ _FREE_STEPS: Final = 4_000
 
 _BYTES_SHIFT: Final = 11
 """A lookup costs one step, plus one per 2**11 bytes of row key and value."""
+
+_ORDERED: Final = ORDERED[0]
 
 
 class MeteredKeyspace(Keyspace):
@@ -28,7 +34,14 @@ class MeteredKeyspace(Keyspace):
             self._pay()
         found = self._rows.get(name)
         self._unpaid += 1 + (len(name) + len(found or b"") >> _BYTES_SHIFT)
+        if found and name[0] == _ORDERED:
+            self.read_bytes += len(found)
         return found
+
+    def ordered_rows(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        for row in self._rows.scan(start, end):
+            self.read_bytes += len(row[1])
+            yield row
 
     def _look_up_together(self, names: list[bytes]) -> list[bytes | None]:
         if self._unpaid > _FREE_STEPS:

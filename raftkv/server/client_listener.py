@@ -270,7 +270,7 @@ class ClientServer(ClientConnections):
     async def close(self, timeout_seconds: float = 1.0) -> None:
         """Close all connections once their output has been sent, or after `timeout_seconds`."""
         self.stop_listening()
-        self._write_outbox()
+        self.write_outbox()
         for client in tuple(self._all):
             try:
                 client.flush()

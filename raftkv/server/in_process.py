@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
 
-from raftkv.kv.replies import Pushes, Reply
+from raftkv.kv.replies import Reply
 from raftkv.net.handoff import Handoff
 from raftkv.server.client_connection import ClientConnection, ClientConnections
 
@@ -56,6 +56,14 @@ class InProcessConnection(ClientConnection):
             self._handoff.answers.put(self._server.outbox.pop()[1])
         return True
 
+    def _add_long_reply(self, data: bytes) -> None:
+        if self._is_awaited:
+            self._is_awaited = False
+            self.written_bytes += len(data)
+            self._handoff.answers.put(data)
+        else:
+            super()._add_long_reply(data)
+
     def flush(self) -> None:
         """Send a waiting caller to the socket."""
         self._send_caller_to_socket()
@@ -71,7 +79,7 @@ class InProcessConnection(ClientConnection):
         self._handoff.is_open = False
         self._send_caller_to_socket()
 
-    def try_fast_push(self, pushes: Pushes, protocol: int) -> bool:
+    def try_fast_push(self, pushes: list[Reply], protocol: int) -> bool:
         """End the handoff, where a later reply would overtake the push."""
         self._end_handoff()
         return super().try_fast_push(pushes, protocol)

@@ -95,6 +95,33 @@ class Wire(asyncio.Transport):
         pass
 
 
+class NarrowWire(Wire):
+    """A socket that takes `room` bytes. Like a real transport, it keeps the rest of a write, and pauses its protocol."""
+
+    def __init__(self, room: int = 0) -> None:
+        super().__init__()
+        self.room = room
+        self.client: ClientConnection
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        super().write(data)
+        self.unsent, self.room = self.unsent + max(len(data) - self.room, 0), max(self.room - len(data), 0)
+        if self.unsent:
+            self.client.pause_writing()
+
+    def read(self, size: int) -> None:
+        """Let the client read at least what the transport holds."""
+        self.room, self.unsent = size - self.unsent, 0
+        self.client.resume_writing()
+
+
+def attach_narrow(server: ClientServer, room: int = 0) -> tuple[ClientConnection, NarrowWire]:
+    wire = NarrowWire(room)
+    wire.client = ClientConnection(server)
+    wire.client.connection_made(wire)
+    return wire.client, wire
+
+
 def attach(server: ClientServer) -> tuple[ClientConnection, Wire]:
     wire = Wire()
     client = ClientConnection(server)

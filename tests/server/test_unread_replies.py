@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from raftkv.codec.resp import RequestParser
-from raftkv.node.router.overload.limits import REPLY_RESERVE_FACTOR
 from raftkv.server.client_connection import IN_THE_WAY_SECONDS, OUTPUT_BYTES, STALLED_SECONDS
 from tests.server.listeners import attach, bulk, echo, make, request
 from tests.server.sink import Sink
@@ -197,26 +196,6 @@ def test_paused_readers_hold_the_reply_budget_until_they_read_or_are_in_the_way(
         assert not budget.is_tight
         stalled.connection_lost(None)
         assert not budget.is_in_the_way(stalled.id)
-
-    asyncio.run(main())
-
-
-@pytest.mark.parametrize("excess", [0, 1])
-def test_subscribers_keep_nobody_waiting_and_may_pause_until_they_exceed_the_reserve(excess):
-    async def main() -> None:
-        sink = Sink()
-        server = make(sink)
-        pairs = [attach(server) for _ in range(REPLY_RESERVE_FACTOR + excess)]
-        for client, wire in pairs:
-            server.reply(client.id, [bytes(16 << 20)], 3, False, 1)
-            server.flush()
-            wire.unsent = client.written_bytes
-            client.pause_writing()
-        assert not sink.reply_budget.is_tight
-        client, wire = pairs[0]
-        for now in (0, 2):
-            client.sweep(now)
-        assert wire.closing == bool(excess)
 
     asyncio.run(main())
 

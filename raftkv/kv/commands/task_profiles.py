@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Final
 
 from msgspec import Meta
 
-from raftkv.kv.command import Command, Read, Write
+from raftkv.kv.command import Command, Read, Trait, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.leases import lease_id
@@ -144,6 +144,7 @@ FAMILY.declare(
     _parse_take,
     "Start attempts of the tasks that a lease serves",
     find_keys=_queues_of_profile,
+    traits=Trait.RETURNS_VALUES,
 )
 
 

@@ -44,7 +44,7 @@ from typing import Annotated, ClassVar, Final, Literal
 from msgspec import Meta
 
 from raftkv.kv.arguments import parse_integer
-from raftkv.kv.command import Command, Read, Write
+from raftkv.kv.command import Command, Read, Trait, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.leases import keys_unless_own_lease, lease_id
@@ -495,7 +495,14 @@ def _parse_claim(args: Sequence[bytes]) -> ClaimTasks:
     return ClaimTasks(lease_id(args[1]), number(args[2], "the count", 1, MAX_CLAIM), queues, names)
 
 
-FAMILY.declare("raftkv.task.claim", -6, "write", _parse_claim, "Start attempts of queued tasks under a lease")
+FAMILY.declare(
+    "raftkv.task.claim",
+    -6,
+    "write",
+    _parse_claim,
+    "Start attempts of queued tasks under a lease",
+    traits=Trait.RETURNS_VALUES,
+)
 
 
 def _timeout(data: bytes) -> int:

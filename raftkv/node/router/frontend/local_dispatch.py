@@ -13,7 +13,7 @@ from raftkv.kv.command import ConnectionCommand, Kind
 from raftkv.kv.commands.table import SPECS
 from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.node.router.connection import Connection
-from raftkv.node.router.frontend.commands.backup import execute_after_read
+from raftkv.node.router.frontend.commands.backup import BACKUP, execute_after_read
 from raftkv.node.router.frontend.commands.client import is_caching, is_connection_setup
 from raftkv.node.router.frontend.commands.context import CommandContext
 from raftkv.node.router.frontend.commands.dispatch import LocalCommands
@@ -21,8 +21,9 @@ from raftkv.node.router.frontend.issuer import Issuer
 from raftkv.node.router.frontend.transaction_quota import TransactionQuota
 from raftkv.node.router.frontend.transactions import Transactions
 from raftkv.node.router.interfaces import RouterSettings
+from raftkv.node.router.overload.limits import SHORT_BYTES
 from raftkv.node.router.overload.loop_budget import LoopBudget
-from raftkv.node.router.overload.reply_budget import ReplyBudget
+from raftkv.node.router.overload.reply_budget import ReplyBudget, is_longer
 from raftkv.node.router.pubsub.feature import PUBLISHING, SUBSCRIBING
 
 REQUEST_FAILED: Final = Failure(
@@ -84,16 +85,25 @@ class LocalDispatcher:
             self._report,
         )
 
-    def answer(self, connection: Connection, command: ConnectionCommand, now_ms: int) -> None:
-        """Execute a command that needs nothing from the log or the state."""
+    def answer(self, connection: Connection, command: ConnectionCommand, now_ms: int, *, short_only: bool) -> bool:
+        """Execute a command that needs nothing from the log or the state, and return whether it was answered.
+
+        With `short_only`, a long reply is discarded, and the command must be executed again. The local commands with
+        long replies have no effect, except for turning the page of a backup.
+        """
+        if short_only and command.name == BACKUP:
+            return False
         try:
             reply = self._execute(connection, command)
             if command.name in SUBSCRIBING:
                 self._pubsub.confirm(connection, reply, now_ms)
+            elif short_only and is_longer(reply, SHORT_BYTES):
+                return False
             else:
                 connection.reply(reply)
         except CommandError as error:
             connection.reply(error.failure)
+        return True
 
     def answer_after_read(self, connection: Connection, command: ConnectionCommand, deadline_ms: int) -> None:
         """Execute a command once the state is current."""

@@ -48,7 +48,7 @@ class PipelineDispatcher:
         blocked: the connections that are in a blocking command.
         draw: returns a random number, for commands that need one.
         size_of: estimates the bytes of a read's reply at the current state.
-        reply_budget: holds back the writes that return stored values.
+        reply_budget: holds back the writes that return stored values, and the local commands with long replies.
     """
 
     def __init__(
@@ -149,8 +149,13 @@ class PipelineDispatcher:
             self.transactions.dispatch_in_multi(connection, command, request, pending.deadline_ms)
         elif choice is Route.BLOCKING:
             return self._block(connection, pending, command, now_ms)
+        elif choice is Route.LOCAL:
+            short_only = self.reply_budget.is_exhausted and refusal is None
+            if not self.local.answer(connection, cast("ConnectionCommand", command), now_ms, short_only=short_only):
+                self.reply_budget.writers[connection] = None
+                return Wait.REPLY_BUDGET
         else:
-            self._issue_local(connection, pending, cast("ConnectionCommand", command), choice, refusal, now_ms)
+            self._issue_local(connection, pending, cast("ConnectionCommand", command), choice, refusal)
         pending.position += 1
         return None
 
@@ -223,11 +228,8 @@ class PipelineDispatcher:
         command: ConnectionCommand,
         route: Route,
         refusal: Failure | None,
-        now_ms: int,
     ) -> None:
-        if route is Route.LOCAL:
-            self.local.answer(connection, command, now_ms)
-        elif route is Route.TRANSACTION:
+        if route is Route.TRANSACTION:
             self.transactions.dispatch(connection, command, pending.deadline_ms)
         elif route is Route.LOCAL_AFTER_READ:
             self.local.answer_after_read(connection, command, pending.deadline_ms)
