@@ -250,8 +250,9 @@ def restore(
     Restore each group of a sharded cluster by itself, and then run `raftkv shard resume`.
 
     \b
-    Example:
+    Examples:
       raftkv backup restore s3://backups/raftkv --config prod/operator.toml
+      raftkv backup restore s3://b/flags --join flags:7101 --secret-file key
     """
     if data_dir is None:
         refuse_options(

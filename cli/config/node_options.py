@@ -24,7 +24,10 @@ from raftkv_cli.config.options import ListSetting, Setting
 from raftkv_cli.config.value_types import ExplainedRange, Milliseconds, PathOrUrlType, Size, UserPath
 
 _OWNERS: Final = (NodeSettings, Limits, Tuning)
-_HELP_FOR_OPERATORS: Final = {"cluster": "The nodes to contact: the name and the peer address of each member."}
+_HELP_FOR_OPERATORS: Final = {
+    "cluster": "The nodes to contact: the name and the peer address of each member.",
+    "join": "In place of --cluster, a host name that lists all nodes, with their peer port.",
+}
 """For a command that uses a node's setting to reach the nodes."""
 
 

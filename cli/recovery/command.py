@@ -51,13 +51,16 @@ def recover(
     Revisions and fencing tokens jump ahead, so that none is issued twice. All leases and watches end. Each node keeps
     its earlier data in a subdirectory set-aside-N.
 
-    With --data-dir, one stopped node becomes the only voter. Use that for embedded nodes and clusters without a secret.
+    On a container platform, give the service's name in --join. The command then finds the instances itself.
+
+    With --data-dir, one stopped node becomes the only voter. Use that for clusters without a secret.
     It refuses while the node's last backup location, or --backup-to, is ahead of it. --json then implies --show, unless
     --cluster-name is given.
 
     \b
-    Example:
+    Examples:
       raftkv recover --config prod/operator.toml
+      raftkv recover --join flags.internal:7101 --secret-file key
     """
     if data_dir is not None:
         refuse_options(ctx, (*ONLINE_ONLY, "cancel"), "is for running nodes, and cannot be given with --data-dir")

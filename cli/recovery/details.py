@@ -18,6 +18,15 @@ Silent nodes are no longer members afterwards. The new epoch keeps dialing them,
 first contact. A node at a new address does not stand in for the member at the old address, which is dialed too. If
 nothing answers at the old address, that member needs no --lost.
 
+With --join, the command asks every address of that name in place of --cluster. It refuses while an address is silent
+and belongs to no known member, because a node with data may be starting there. If the nodes have the setting voters, it
+waits for --timeout until that many answer, and needs more than half of that number. Silent members that the name no
+longer lists then need no --lost: your confirmation declares them lost. As a guard, the command refuses if the backup
+changes within 3 seconds, or while it waits for your answer.
+
+Embedded nodes take part while their programs run. The command refuses if the source may lack a write that such a program
+has read, as with --at. Stop that program, and start it with an empty directory.
+
 The command refuses if it finds the data of two clusters, a forked backup, or a backup that no node can read. It also
 refuses if a member with data runs at an address that it has not asked, even if a listed node has the same name, and
 then prints the --cluster to use. If the node at such an address rejects the secret or certificate because it belongs to
@@ -40,8 +49,8 @@ In the second phase, the new epoch serves while the other nodes join, so a write
 fails, and `raftkv doctor` says what the recovery waits for. If a node stays down then, repeat the command with that
 node in --lost.
 
-Running nodes refuse some cases, which need --data-dir. Embedded nodes, ephemeral nodes and nodes with restore_if_empty
-refuse, because their program or their next start decides what they hold. A cluster without a secret refuses, because
+Running nodes refuse some cases, which need --data-dir. Ephemeral nodes and nodes with restore_if_empty
+refuse, because their next start decides what they hold. A cluster without a secret refuses, because
 only the client password could authorize the recovery, and every application knows that password. Nodes read no single
 manual backup and no path outside backup_to, because a request must not grant access to other files. They never stop a
 working cluster, so a drill or the replacement of such a cluster needs --data-dir too.

@@ -27,13 +27,13 @@ if TYPE_CHECKING:
     from raftkv.admin.recovery.findings import Findings
     from raftkv.admin.recovery.operation import Operation, Recovered
 
-ONLINE_ONLY: Final = ("lost", "group", "timeout", "yes")
+ONLINE_ONLY: Final = ("join", "lost", "group", "timeout", "yes")
 
 
 def online_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the options that `run_online` reads from the context."""
     options = [
-        node_options(per_node=True, only=PEER_SETTINGS),
+        node_options(per_node=True, only=(*PEER_SETTINGS, "join")),
         click.option(
             "--lost",
             multiple=True,
@@ -81,17 +81,23 @@ def _operation(ctx: click.Context, backup: BackupChoice | None, asked: str) -> O
     from raftkv.admin.recovery.operation import Operation, Wish
 
     params = ctx.params
-    if params["cluster"] is None:
+    cluster, join = params["cluster"], params["join"]
+    if ctx.get_parameter_source("join") is ParameterSource.COMMANDLINE or (join and cluster is None):
+        refuse_options(ctx, ("cluster", "group"), "cannot be given with --join")
+        cluster = None
+    elif cluster is None:
         raise InvalidSettings(
-            "give --config with the file operator.toml from `raftkv init`, or --cluster. For a stopped node's directory, "
-            "give --data-dir"
+            "give --config with the file operator.toml from `raftkv init`, --cluster or --join. For a stopped node's "
+            "directory, give --data-dir"
         )
-    ports = peer_ports(*(params[name] for name in ("cluster", "secret_file", "tls_cert", "tls_key", "tls_ca")))
+    else:
+        join = None
+    ports = peer_ports(cluster, params["secret_file"], params["tls_cert"], params["tls_key"], params["tls_ca"], join)
     lost, group = [name.strip() for names in params["lost"] for name in names.split(",")], params["group"] or ""
     for name in lost:
         check_name(name, what="--lost")
     lists_group = ctx.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
-    wish = Wish(backup and replace(backup, group=group), asked, lost, group, lists_group, params["timeout"])
+    wish = Wish(backup and replace(backup, group=group), asked, lost, group, lists_group, params["timeout"], join or ())
     return Operation(ports, wish, TerminalReporter())
 
 

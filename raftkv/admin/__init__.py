@@ -5,6 +5,7 @@
     cluster        `Admin`: some nodes of a cluster, and the login for them
     servers        the text that names those nodes, as a list of addresses or a URL
     peer_ports     `PeerPorts`: an operator's requests, which prove the cluster secret
+    instances      finds the nodes that a service's host name leads to
     cluster_settings  reads and changes the stored settings, through the peer ports
     bootstrap      creates a cluster, through the peer ports of its empty nodes
     completion     waits for a membership change or a leadership transfer

@@ -121,8 +121,11 @@ class AdminServer:
         logger: EventLogger | None = None,
         *,
         tls: NodeTls | None = None,
+        was_ready: bool = False,
     ) -> None:
         self.pages = pages
+        self.was_ready = was_ready
+        """Whether a request has found the node ready."""
         self._files: dict[bytes, _Response] = {}
         self._events: EventLogger = logger or event_logger()
         self._server: asyncio.Server | None = None
@@ -221,8 +224,11 @@ class AdminServer:
 
     async def _page(self, path: bytes, login: Login | None) -> _Response:
         pages, details = self.pages, self.pages.details
-        if path in (b"/livez", b"/readyz"):
-            check = pages.live() if path == b"/livez" else pages.ready()
+        if path in (b"/livez", b"/readyz", b"/healthz"):
+            # A platform with one check stops what fails it, and a node without a majority may have the only copy.
+            asks_live = path == b"/livez" or (path == b"/healthz" and self.was_ready)
+            check = pages.live() if asks_live else pages.ready()
+            self.was_ready |= check.ok and not asks_live
             return _Response(200 if check.ok else 503, check.reason.encode() + b"\n")
         if path == b"/metrics":
             more = b"" if details is None else await details.metrics(login)
@@ -236,7 +242,9 @@ class AdminServer:
                 return _refusal(401, "log in as a user who may read all locks and task queues")
             document = details and await details.coordination()
         else:
-            return self._files.get(path) or _refusal(404, "the pages are /, /livez, /readyz, /metrics and /status")
+            return self._files.get(path) or _refusal(
+                404, "the pages are /, /livez, /readyz, /healthz, /metrics and /status"
+            )
         if document is None:
             return _refusal(503, pages.ready().reason)
         return _Response(200, msgspec.json.encode(document) + b"\n", _JSON)

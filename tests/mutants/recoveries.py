@@ -81,6 +81,12 @@ def silent_voters_count_as_lost(patch):
         patch.setattr(f"{module}.unfenced_voters", lambda configuration, reached: set())
 
 
+@in_disaster(rules.SPARES_CLUSTER, "service listed")
+def listed_instances_count_as_lost(patch):
+    """With --join, silent voters are lost although the platform says that they run."""
+    patch.setattr(decision.Survey, "gone", property(lambda self: set(self.silent)))
+
+
 @in_disaster(rules.SPARES_CLUSTER, "cut-off return")
 def a_hold_trusts_the_survey(patch):
     """A node is held although it has found a leader since it was asked."""

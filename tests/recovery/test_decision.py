@@ -1,5 +1,7 @@
 """What `raftkv recover` decides from the answers of the nodes and the backups."""
 
+from contextlib import nullcontext
+
 import pytest
 from msgspec.structs import replace
 
@@ -174,3 +176,41 @@ def test_finishing_gives_up_only_data_that_an_operator_has_held():
 def test_only_learners_beside_all_the_kept_voters_are_dispensable(kept, outgoing, dispensable):
     configuration = voters(3, learners=("n4", "n5"), standbys=("n5",), outgoing=outgoing)
     assert node("n1", data(), configuration=configuration, kept_voters=kept).dispensable == dispensable
+
+
+def service(*nodes, silent=(), listed=(), unknown=()):
+    found = survey(*(replace(one, kept_voters=3) for one in nodes), silent=silent)
+    return Survey(found.answers, found.silent, {*found.answers, *listed}, dict.fromkeys(unknown, "no answer"))
+
+
+def test_only_members_that_the_name_of_a_service_omits_are_gone():
+    nodes = node("n1", data()), node("n4")
+    assert service(*nodes, silent=["n2", "n3"]).gone == {"n2", "n3"}
+    assert service(*nodes, silent=["n2", "n3"], listed=["n2"]).gone == {"n3"}
+    assert service(*nodes).gone == {"n2", "n3"}, "new instances have their addresses"
+    assert Survey(survey(*nodes).answers, {"n2": "no answer"}, ["n1", "n4"]).gone == set(), "the nodes lack voters"
+
+
+def test_a_silent_address_of_a_service_forbids_a_recovery():
+    nodes = node("n4"), node("n5"), node("n6")
+    decision.check_nodes(service(*nodes), ())
+    with pytest.raises(Unavailable):
+        decision.check_nodes(service(*nodes, unknown=["10.0.0.1:7101"]), ())
+
+
+@pytest.mark.parametrize(
+    ("source", "uses_backup", "is_allowed"),
+    [
+        (data(), False, True),
+        (data(index=6), False, True),
+        (data(term=2, index=6), True, True),
+        (data(index=4), True, False),
+        (data(term=2, index=6), False, False),
+        (data(epoch=9), True, False),
+    ],
+)
+def test_a_source_must_contain_what_a_program_has_read(source, uses_backup, is_allowed):
+    found = survey(node("n1", data(), is_server=False, is_in_use=True), node("n2"), node("n3"))
+    decision.check_nodes(found, ())
+    with nullcontext() if is_allowed else pytest.raises(InvalidRequest):
+        decision.check_programs(found, decision.Choice("n2", source, None, uses_backup))

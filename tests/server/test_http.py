@@ -3,12 +3,13 @@
 import asyncio
 import contextlib
 import json
+from functools import partial
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftkv.server import http
-from raftkv.server.http import AdminServer
+from raftkv.server.http import AdminServer, Check
 from tests.server.conftest import Run
 from tests.server.http_pages import ANYWHERE, ask, get, pages, status
 
@@ -27,6 +28,19 @@ def test_pages(run: Run) -> None:
         assert family.samples[0].value == 7
         code, headers, body = await ask(address, get("/status"))
         assert (code, headers["Content-Type"], json.loads(body)) == (200, "application/json", status())
+        await server.close()
+
+    run(main())
+
+
+def test_healthz_asks_for_readiness_only_until_the_node_has_been_ready(run: Run) -> None:
+    async def main() -> None:
+        server = AdminServer(pages())
+        address = await server.listen(ANYWHERE)
+        for is_live, is_ready, code in (True, False, 503), (True, True, 200), (True, False, 200), (False, False, 503):
+            server.pages = pages(live=partial(Check, is_live), ready=partial(Check, is_ready))
+            await ask(address, get("/livez"))
+            assert (await ask(address, get("/healthz")))[0] == code
         await server.close()
 
     run(main())

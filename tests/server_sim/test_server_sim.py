@@ -71,6 +71,13 @@ def test_a_recovery_at_new_addresses_reaches_the_members_with_the_same_names(sta
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("state", ["all", "majority", "behind", "listed", "uploading", "split"])
+def test_a_service_is_recovered_through_its_name_unless_its_cluster_may_run(state):
+    done = simulate("--script", f"disaster service {state}")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
 def test_the_checks_fail_until_every_node_has_joined_a_recovery():
     done = simulate("--script", "disaster majority straggler", "--seeds", 2)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -6,6 +6,8 @@ Invariants:
 - None begins while silent nodes could be a cluster, unless the operator has declared them lost.
 - The source is the newest data that was found, unless the operator has named a moment or a log.
 - The data of two clusters is never compared.
+- The source has every write that the program of an embedded node may have read.
+- With --join, an address that the service's name still lists is never presumed to be lost.
 - No attempt takes the nodes of another whose first node could still begin it, unless that node is declared lost.
 
 A refusal is `Unavailable` if it may end by itself, and otherwise `InvalidRequest`.
@@ -15,6 +17,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from raftkv.admin.instances import SEVERAL_ADDRESSES
 from raftkv.codec.operator_requests import Description
 from raftkv.codec.recovery import BackupChoice, Holding, Reach, Recovery
 from raftkv.errors import InvalidRequest, Unavailable
@@ -29,10 +32,34 @@ _OFFLINE: Final = "stop the nodes, and use --data-dir"
 
 @dataclass(frozen=True)
 class Survey:
-    """The answers of one group's nodes, and why each of the others is `silent`."""
+    """The answers of one group's nodes, and why each of the others is `silent`.
+
+    Attributes:
+        listed: with --join, the nodes at the addresses of the service's name.
+        unknown: why each of those addresses is silent at which no member is known.
+    """
 
     answers: Mapping[NodeId, Description]
     silent: Mapping[NodeId, str] = field(default_factory=dict)
+    listed: Collection[NodeId] | None = None
+    unknown: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def service_voters(self) -> int:
+        """With --join, the nodes' setting `voters`. If it is 0, their name need not list all nodes that run."""
+        return 0 if self.listed is None else max((one.kept_voters for one in self.answers.values()), default=0)
+
+    @property
+    def dispensable(self) -> set[NodeId]:
+        """The learners that a deployment may have replaced long ago, according to the newest data."""
+        return {name for one in self.holders[:1] for name in one.dispensable}
+
+    @property
+    def gone(self) -> set[NodeId]:
+        """The members of a service that do not answer, and that its name no longer lists."""
+        if self.unknown or not self.service_voters:
+            return set()
+        return {*self.silent, *_unfenced(self)}.difference(self.listed or ())
 
     @property
     def holders(self) -> list[Description]:
@@ -107,11 +134,17 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
             raise Unavailable(f"the cluster has the leader {one.leader}, so it needs no new epoch{advice}")
         if one.progress is not None:
             raise InvalidRequest(f"{one.name} is beginning an epoch for another command{cancel}")
+    if survey.unknown:
+        raise Unavailable(
+            f"--join leads to addresses that do not answer, and may have the data ({_reasons(survey.unknown)}). Let "
+            f"those instances start, or stop them and wait until the name omits them. {SEVERAL_ADDRESSES}"
+        )
     if not nodes:
-        raise Unavailable(f"no node answers ({'; '.join(f'{name}: {why}' for name, why in survey.silent.items())})")
+        raise Unavailable(f"no node answers ({_reasons(survey.silent)})")
     for one in nodes:
-        if not one.is_server:
-            raise InvalidRequest(f"{one.name} is embedded, ephemeral or has restore_if_empty; stop it, or {_OFFLINE}")
+        if not (one.is_server or one.is_in_use):
+            what = "is ephemeral, has restore_if_empty, or is an embedded node of release 3.0"
+            raise InvalidRequest(f"{one.name} {what}; stop it, or {_OFFLINE}")
     for hold in survey.holds.values():
         if hold.first in survey.answers and not hold.has_begun:  # it may have answered before it recorded the plan
             raise Unavailable(f"{hold.first} has not ended an earlier attempt{cancel}")
@@ -123,6 +156,15 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
         )
     if demand := demand_for(_unfenced(survey), lost):
         raise Unavailable(demand)
+    if 2 * len(nodes) <= survey.service_voters:  # the instances that the name omits could be recovered as well
+        raise Unavailable(
+            f"--join leads only to {', '.join(survey.answers)}, and the nodes have voters={survey.service_voters}. "
+            "Start that many instances, and let the name list them all, also those that are not ready"
+        )
+
+
+def _reasons(silent: Mapping[str, str]) -> str:
+    return "; ".join(f"{name}: {why}" for name, why in silent.items())
 
 
 def _check_one_cluster(holders: Sequence[Description]) -> None:
@@ -179,6 +221,28 @@ def choose(survey: Survey, backups: Sequence[Backup], *, insists_on_backup: bool
             "restart them; `raftkv backup restore` takes the location of a backup"
         )
     return Choice(backup.reader, backup.holding, backup, uses_backup=True)
+
+
+def check_programs(survey: Survey, choice: Choice) -> None:
+    """Raise if `choice` may lack a write that the program of an embedded node has read.
+
+    A backup holds only committed entries. A node's log of a later term may lack some (Raft paper, figure 8).
+    """
+    source = choice.holding
+    for one in survey.answers.values():
+        own = one.holding
+        is_contained = (
+            own is not None
+            and own.cluster_id == source.cluster_id
+            and own.reach <= source.reach
+            and (choice.uses_backup or own.reach.term == source.reach.term)
+        )
+        if one.is_in_use and not is_contained:
+            raise InvalidRequest(
+                f"{one.name} is embedded, and its program may have read writes that "
+                f"{'this backup' if choice.uses_backup else choice.first} lacks. To give them up, stop that program, "
+                "and start it with an empty data directory"
+            )
 
 
 def highest(survey: Survey, backups: Sequence[Backup]) -> Reach:

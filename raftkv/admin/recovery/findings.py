@@ -54,6 +54,8 @@ def findings_of(survey: Survey, choice: Choice, group: str) -> Findings:
     outcome = f"{source} will be used{f' for the group {group}' if group else ''}. Later writes are lost."
     if silent := ", ".join(sorted(survey.silent)):
         outcome += f" {silent} may have them, and will not be a member any more."
+    if survey.service_voters:
+        outcome += " Former members that --join does not lead to count as lost, so make sure that they are off."
     if survey.holders:
         outcome += " The nodes keep their present data in a subdirectory set-aside-N."
     code = (choice.holding.founding or choice.holding.first_cluster_id).hex()[:4]

@@ -7,7 +7,7 @@ asked for.
 import asyncio
 import secrets
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -19,7 +19,7 @@ from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.recovery import decision
 from raftkv.admin.recovery.decision import Choice, Survey
 from raftkv.admin.recovery.findings import Findings, findings_of
-from raftkv.admin.recovery.survey import describe, find_nodes, read_backups
+from raftkv.admin.recovery.survey import describe, find_instances, find_nodes, read_backups
 from raftkv.admin.reporter import SILENT, Reporter
 from raftkv.codec.operator_requests import (
     DeclareLost,
@@ -34,13 +34,17 @@ from raftkv.codec.operator_requests import (
 )
 from raftkv.codec.recovery import BackupChoice, Plan, Recovery
 from raftkv.errors import BackupError, InvalidRequest, RaftkvError, Unavailable, Uncertain
+from raftkv.net.addresses import Address
 from raftkv.raft.types import NodeId
+from raftkv.server.recovery.lost_voters import ALL_ABSENT
 
 _POLL_S: Final = 0.2
 _NOTICE_S: Final = 3.0
 _ELECTION_S: Final = 5.0
 """How long a leader may take to notice that it has lost its majority."""
 _REQUEST_S: Final = 10.0
+_QUIET_S: Final = 3.0
+"""How long a backup must stand still before unnamed members count as lost. A busy cluster uploads about every second."""
 _REPEAT: Final = "The nodes go on by themselves; repeat the command to follow them"
 
 
@@ -55,6 +59,7 @@ class Wish:
         group: the group of a sharded cluster.
         lists_group: the given addresses are those of that group.
         timeout_s: how long to wait for a node that makes no progress.
+        join: the host names that lead to the nodes, in place of a list.
     """
 
     backup: BackupChoice | None
@@ -63,6 +68,7 @@ class Wish:
     group: str = ""
     lists_group: bool = False
     timeout_s: float = 30.0
+    join: Sequence[Address] = ()
 
 
 class Recovered(Struct, frozen=True):
@@ -82,6 +88,8 @@ class Operation:
         self._listed = self._ports = listed
         self._wish = wish
         self._reporter = reporter
+        self._lost = set(wish.lost)
+        """Those of `wish`, and the members that have left the service's name."""
 
     async def run(self, confirm: Callable[[Findings | None], bool]) -> Recovered | None:
         """Return once the cluster is whole and backed up, or None if `confirm` returns False.
@@ -94,13 +102,17 @@ class Operation:
         """
         survey, recovery = await self._survey()
         if recovery is None:
-            backups = await self._read_backups(survey)
+            backups, quiet_until_s = await self._read_backups(survey), time.monotonic() + _QUIET_S
             insists = self._wish.backup is not None and not self._wish.backup.is_newest
             choice = decision.choose(survey, backups, insists_on_backup=insists)
             if choice.holding.group and not self._wish.group:
                 raise InvalidRequest(f"the cluster is sharded; give --group {choice.holding.group}")
+            decision.check_programs(survey, choice)
             if not confirm(findings_of(survey, choice, self._wish.group)):
                 return None
+            if backups and survey.service_voters:
+                await asyncio.sleep(quiet_until_s - time.monotonic())
+                await self._check_quiet(survey, backups)
             with changing():  # an attempt that the nodes have abandoned has had no effect
                 recovery = await self._await_epoch(await self._begin(survey, choice, backups))
         elif confirm(None):
@@ -109,7 +121,7 @@ class Operation:
         else:
             return None
         try:
-            return await self._await_completion(recovery)
+            return await self._await_completion(recovery, survey)
         except (Unavailable, InvalidRequest) as error:
             raise Uncertain(f"{error}. {_REPEAT}") from error
 
@@ -124,20 +136,28 @@ class Operation:
     # Asking.
 
     async def _find_nodes(self) -> tuple[PeerPorts, Survey]:
+        if self._wish.join:
+            return await find_instances(self._listed, self._wish.join)
         return await find_nodes(self._listed, self._wish.group, lists_group=self._wish.lists_group)
+
+    def _former(self, survey: Survey) -> set[NodeId]:
+        """Return the silent members that are not expected back."""
+        replaced = survey.dispensable.difference(self._listed.cluster, survey.listed or ())
+        return survey.gone | replaced.intersection(survey.silent)
 
     async def _survey(self) -> tuple[Survey, Recovery | None]:
         """Wait for the nodes that are starting, and for a leader that is stepping down."""
         wish, began_s, reported = self._wish, time.monotonic(), ""
         while True:
             self._ports, survey = await self._find_nodes()
-            waited_s, awaited = time.monotonic() - began_s, ", ".join(sorted(survey.silent.keys() - set(wish.lost)))
+            self._lost = {*wish.lost, *survey.gone}
+            waited_s, awaited = time.monotonic() - began_s, _awaited(survey, self._lost | self._former(survey))
             has_leader = any(one.leader for one in survey.answers.values())
             if (recovery := decision.unfinished(survey, wish.asked, _now_ms())) is not None:
                 return survey, recovery
             if not awaited or waited_s >= wish.timeout_s or (has_leader and waited_s >= _ELECTION_S):
                 try:
-                    decision.check_nodes(survey, wish.lost)
+                    decision.check_nodes(survey, self._lost)
                 except Unavailable:
                     if waited_s >= min(wish.timeout_s, _ELECTION_S):
                         raise
@@ -164,6 +184,14 @@ class Operation:
             raise BackupError(f"the nodes find no complete backup{group} in that location")
         return backups
 
+    async def _check_quiet(self, survey: Survey, backups: list[decision.Backup]) -> None:
+        """A cluster that no node can reach may still reach the backup."""
+        if [one.holding for one in await self._read_backups(survey)] != [one.holding for one in backups]:
+            raise Unavailable(
+                "the backup has changed since it was read, so its cluster may still be running. Stop that cluster's "
+                "nodes, or let --join lead to them, and repeat the command"
+            )
+
     # Beginning.
 
     async def _begin(self, survey: Survey, choice: Choice, backups: list[decision.Backup]) -> Recovery:
@@ -174,7 +202,7 @@ class Operation:
             max([now_ms, *(one.holding.until_ms for one in backups)]),
             choice.first,
             {name: str(self._ports.cluster[name]) for name in survey.answers},
-            tuple(self._wish.lost),
+            (ALL_ABSENT, *self._wish.lost) if survey.service_voters else tuple(self._wish.lost),
             self._wish.asked,
             awaited=tuple(sorted(survey.answers)),
         )
@@ -230,9 +258,11 @@ class Operation:
 
     # Completing.
 
-    async def _await_completion(self, recovery: Recovery) -> Recovered:
+    async def _await_completion(self, recovery: Recovery, before: Survey) -> Recovered:
         self._reporter.notice(f"{recovery.first} has begun epoch {recovery.epoch}")
-        leader = await self._await_members(recovery)
+        leader = await self._await_members(
+            recovery, self._ports.cluster.keys() - (self._former(before) - recovery.peers.keys())
+        )
         for name in recovery.peers:
             with suppress(RaftkvError):  # another run would then only check the cluster again
                 await self._ports.ask(name, Finish(recovery), Done)
@@ -241,16 +271,16 @@ class Operation:
         group = "" if leader.holding is None else leader.holding.group
         return Recovered(recovery.epoch, sorted(members.voters), sorted(members.standbys), absent, group)
 
-    async def _await_members(self, recovery: Recovery) -> Description:
+    async def _await_members(self, recovery: Recovery, names: Collection[NodeId]) -> Description:
         """Return the leader. Catching up takes time in proportion to the data, so the timeout runs only without that."""
         active_s, reported = time.monotonic(), ""
         while True:
-            survey = await describe(self._ports, self._ports.cluster)
+            survey = await describe(self._ports, names)
             leader = _leader_of(survey, recovery)
             if leader is not None:
                 await self._tell(survey, recovery)
             waits = {name: why for name, why in survey.silent.items() if name in recovery.peers}
-            waits = {name: why for name, why in waits.items() if name not in self._wish.lost}
+            waits = {name: why for name, why in waits.items() if name not in self._lost}
             waits |= {name: one.status for name, one in survey.answers.items() if not _is_in_place(one, recovery)}
             reasons = "; ".join(f"{name}: {why}" for name, why in sorted(waits.items()))
             obstacle = f"not all nodes have joined it ({reasons})" if waits else _remaining_step(survey)
@@ -260,16 +290,15 @@ class Operation:
                 active_s = time.monotonic()
             if time.monotonic() - active_s >= self._wish.timeout_s:
                 raise Unavailable(f"the new epoch has begun, but {obstacle or 'it has no leader'}")
-            if (names := ", ".join(sorted(waits.keys() - {recovery.first}))) and not reported:
-                reported = names
-                self._reporter.notice(f"waiting for {names} to join")
+            if not reported and (reported := ", ".join(sorted(waits.keys() - {recovery.first}))):
+                self._reporter.notice(f"waiting for {reported} to join")
             await asyncio.sleep(_POLL_S)
 
     async def _tell(self, survey: Survey, recovery: Recovery) -> None:
         """Tell the nodes what only the operator knows: which nodes are lost, and which have started late."""
         for name, node in survey.answers.items():
             known = node.recovery if node.recovery is not None and node.recovery.id == recovery.id else None
-            lost = tuple(one for one in self._wish.lost if one in survey.silent and known and one in known.awaited)
+            lost = tuple(one for one in sorted(self._lost) if one in survey.silent and known and one in known.awaited)
             with suppress(Unavailable, Uncertain, InvalidRequest):  # it has changed, and is asked again
                 if decision.may_join(node, recovery) and not (known and known.has_begun):
                     await self._ports.ask(name, Hold(recovery, node.seen), Done)
@@ -289,6 +318,13 @@ class Operation:
                 if time.monotonic() >= end_s:
                     raise kind(f"{name}: {error}. Repeat the command") from error
             await asyncio.sleep(_POLL_S)
+
+
+def _awaited(survey: Survey, lost: Collection[NodeId]) -> str:
+    """Return the nodes that may still be starting."""
+    if silent := sorted({*survey.silent, *survey.unknown}.difference(lost)):
+        return ", ".join(silent)
+    return f"{survey.service_voters} instances" if len(survey.answers) < survey.service_voters else ""
 
 
 def _remaining_step(survey: Survey) -> str:

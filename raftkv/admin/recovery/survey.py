@@ -1,12 +1,13 @@
 """Finds the nodes of the cluster or of one of its groups, and asks them what they and their backups hold."""
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
+from raftkv.admin.instances import ask_instances, ports_of
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.admin.recovery.decision import Backup, Survey
 from raftkv.admin.reporter import Reporter
@@ -21,13 +22,20 @@ READ_BACKUP_S: Final = 600.0
 """The node's own limit on retries ends a reading long before this."""
 
 
-async def describe(ports: PeerPorts, names: Collection[NodeId]) -> Survey:
-    """Ask each of `names` once. Raises `InvalidRequest` if one refuses."""
+async def describe(ports: PeerPorts, names: Collection[NodeId], former: Collection[NodeId] = ()) -> Survey:
+    """Ask each of `names` once. Raises `InvalidRequest` if one refuses.
+
+    A `former` instance counts as silent instead, because the platform may have given its address to another service.
+    """
 
     async def ask(name: NodeId) -> Description | str:
         try:
             return await ports.ask(name, Describe(), Description)
         except (Unavailable, Uncertain) as error:
+            return str(error)
+        except InvalidRequest as error:
+            if name not in former:
+                raise
             return str(error)
 
     found = dict(zip(sorted(names), await asyncio.gather(*map(ask, sorted(names))), strict=True))
@@ -37,7 +45,19 @@ async def describe(ports: PeerPorts, names: Collection[NodeId]) -> Survey:
     )
 
 
-async def find_nodes(listed: PeerPorts, group: str, *, lists_group: bool) -> tuple[PeerPorts, Survey]:
+async def find_instances(access: PeerPorts, join: Sequence[Address]) -> tuple[PeerPorts, Survey]:
+    """Like `find_nodes`, for the unsharded cluster whose nodes are at the addresses of `join`."""
+    found, silent = await ask_instances(access, join)
+    ports, survey = await find_nodes(ports_of(access, found), "", lists_group=False, is_service=True)
+    members = {str(address): name for name, address in ports.cluster.items()}
+    listed = {*found, *(members[address] for address in silent if address in members)}
+    unknown = {address: why for address, why in silent.items() if address not in members}
+    return ports, Survey(survey.answers, survey.silent, listed, unknown)
+
+
+async def find_nodes(
+    listed: PeerPorts, group: str, *, lists_group: bool, is_service: bool = False
+) -> tuple[PeerPorts, Survey]:
     """Return the nodes of `group`, or of the unsharded cluster, with their answers.
 
     Besides the `listed` nodes, those are asked that the newest data names, or if all are empty, those with data that have
@@ -57,7 +77,7 @@ async def find_nodes(listed: PeerPorts, group: str, *, lists_group: bool) -> tup
         survey = await describe(ports, ports.cluster)
     if more := _named_by(survey, ports.cluster):
         ports = ports.at(ports.cluster | more)
-        survey = await describe(ports, ports.cluster)
+        survey = await describe(ports, ports.cluster, more.keys() if is_service else more.keys() & survey.dispensable)
     for one in survey.holders:
         if group and one.holding is not None and (one.holding.group or group) != group:
             raise InvalidRequest(f"{one.name} belongs to the group {one.holding.group}; list {group} in --cluster")

@@ -1,8 +1,12 @@
 """Decides whether the voters that a recovery cannot reach could run the cluster without it. This module is pure."""
 
 from collections.abc import Collection
+from typing import Final
 
 from raftkv.raft.types import Configuration, NodeId
+
+ALL_ABSENT: Final = "*"
+"""Among the lost nodes, stands for every member that does not take part. No node can have this name."""
 
 
 def unfenced_voters(configuration: Configuration, reached: Collection[NodeId]) -> set[NodeId]:
@@ -17,7 +21,7 @@ def unfenced_voters(configuration: Configuration, reached: Collection[NodeId]) -
 
 def demand_for(unfenced: Collection[NodeId], lost: Collection[NodeId]) -> str:
     """Return why a recovery is refused, or nothing if the operator has declared all of `unfenced` as `lost`."""
-    if not (missing := sorted(set(unfenced).difference(lost))):
+    if ALL_ABSENT in lost or not (missing := sorted(set(unfenced).difference(lost))):
         return ""
     return (
         f"{', '.join(missing)} cannot be reached, and could be serving as the cluster. Start them, with or without their "

@@ -11,6 +11,7 @@
 | unlisted | every voter is wiped, and a standby that the command does not list has the newest data, and cannot dial them. It is never drawn |
 | cut-off | a majority is cut off and serves, and is declared lost. It returns after the command |
 | moved | the nodes are replaced at new addresses; see `moved`, which takes the second word |
+| service | a platform replaces the lost instances; see `service`, which takes the second word. It is never drawn |
 
 | fault | what happens at the chosen step |
 |---|---|
@@ -29,7 +30,7 @@ from random import Random
 
 from tests.server_sim import log
 from tests.server_sim.disasters import history as rules
-from tests.server_sim.disasters import moved, sharded
+from tests.server_sim.disasters import moved, service, sharded
 from tests.server_sim.disasters.interruptions import Steps
 from tests.server_sim.disasters.site import Site
 from tests.server_sim.world.network import NETWORK
@@ -61,8 +62,8 @@ def run(seed, root, loss="any", fault="any"):
         sharded.run(root, rng)
         return
     loss = rng.choice(LOSSES) if loss == "any" else loss
-    if loss == "moved":
-        moved.run(root, rng, fault)
+    if loss in ("moved", "service"):
+        (moved if loss == "moved" else service).run(root, rng, fault)
         return
     if fault == "any":
         fault = rng.choice([one for one in (*FAULTS, "node-crash") if ONLY_AFTER.get(one, loss) == loss])

@@ -64,6 +64,8 @@ class Site:
         self.voters, self.standbys = self.hosts[:voters], self.hosts[voters:]
         self.listed = self.voters
         """The hosts in the commands' --cluster."""
+        self.join = None
+        """The commands' --join, in place of that."""
         self.has_held = False
         """Whether a node has ever been held."""
         self.location = root / "backups" if has_backup else None
@@ -222,7 +224,8 @@ class Site:
 
     def command(self, *words, name="command", machine=None):
         members = ",".join(f"{host.name}={host.peer}" for host in self.listed)
-        options = "--cluster", members, "--secret-file", self._secret, "--timeout", TIMEOUT_S
+        nodes = ("--join", self.join) if self.join else ("--cluster", members)
+        options = *nodes, "--secret-file", self._secret, "--timeout", TIMEOUT_S
         return Command(name, machine or self.own_machine, [str(word) for word in (*words, *options)])
 
     def check(self, name, host):
