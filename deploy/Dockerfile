@@ -1,4 +1,4 @@
-# Build in the root of the checkout:  docker build -f deploy/Dockerfile -t raftkv:3.0.0 .
+# Build in the root of the checkout:  docker build -f deploy/Dockerfile -t raftkv:3.1.0 .
 # See docs/operations/docker.md.
 
 FROM python:3.14-slim AS build

@@ -9,7 +9,7 @@
 name: raftkv
 
 x-node: &node
-  image: raftkv:3.0.0
+  image: raftkv:3.1.0
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s

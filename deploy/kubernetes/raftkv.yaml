@@ -103,7 +103,7 @@ spec:
             topologyKey: kubernetes.io/hostname
       containers:
         - name: raftkv
-          image: "raftkv:3.0.0"
+          image: "raftkv:3.1.0"
           envFrom:
             # Create this to give all pods further RAFTKV_* variables.
             - configMapRef: {name: "raftkv", optional: true}

@@ -22,7 +22,7 @@ items:
           type: RuntimeDefault
       containers: &containers
         - name: raftkv
-          image: raftkv:3.0.0
+          image: raftkv:3.1.0
           command: [sleep, infinity]
           workingDir: /var/lib/raftkv
           securityContext:

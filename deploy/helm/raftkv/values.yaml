@@ -6,7 +6,7 @@ enabled: true
 # a dependency. Never change it after the installation: the volumes and the members are named after it.
 fullnameOverride: ""
 
-image: raftkv:3.0.0
+image: raftkv:3.1.0
 imagePullSecrets: []
 
 # 1, or 3 to 7. Demote the members that you drop before you lower it.

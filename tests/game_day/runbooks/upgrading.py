@@ -19,7 +19,7 @@ def upgrade(day, page):
     page.step("make a backup")
     back_up(day)
     status = page.step("Note the machine version").run()
-    page.replacements = {"max_machine_version = 9": "max_machine_version = " + re.search(r"version (\d+)", status)[1]}
+    page.replacements = {"max_machine_version = 10": "max_machine_version = " + re.search(r"version (\d+)", status)[1]}
     page.step("hold the version").run_for(day.machines)
     page.step("install the new release").skip("both releases are installed")
     _switch(day, page.step("Switch each follower, and then the leader"), day.followers_then_leader())
