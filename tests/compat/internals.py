@@ -1,4 +1,4 @@
-"""The only module of this package that names internals of today's raftkv. When they move, change this file and no other."""
+"""The internals of today's raftkv that replay the recordings. When they move, change this file."""
 
 import random
 from unittest import mock
@@ -13,31 +13,6 @@ from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 
 DROPPED_STATE_MARKER = DROPPED
-COMMAND_LINE = "raftkv_cli.main:main"
-JSON_TYPES = {
-    "status": "raftkv.codec.status:ClusterStatus",
-    "autopilot status": "raftkv_cli.commands.autopilot:Report",
-    "member plan": "raftkv.admin.member_plan:Plan",
-    "cluster ps": "raftkv_cli.commands.cluster:NodeRow",
-    "wal inspect": "raftkv_cli.commands.wal:LogReport",
-    "recover": "raftkv.server.recovery.survivor:Survivor",
-    "verify": "raftkv.sim.report:Report",
-    "verify explore": "raftkv.sim.modelcheck.explore:Exploration",
-    "verify machine": "raftkv_cli.verify.machine_search:Search",
-    "verify rot": "raftkv.sim.sweeps.corruption:GridReport",
-    "verify sweep": "raftkv.sim.sweeps.crash:Sweep",
-    "chaos": "raftkv_cli.chaos.run:Report",
-    "chaos check": "raftkv_cli.chaos.command:CheckedHistory",
-    "bench": "raftkv_bench.results:Results",
-    "bench compare": "raftkv_bench.compare:Change",
-    "bench load": "raftkv_bench.cluster_load.result:Result",
-    "health": "raftkv.admin.diagnosis.health:Health",
-    "doctor": "raftkv.admin.diagnosis.checks:Finding",
-    "backup verify": "raftkv.backup.full.manifest:Manifest",
-    "import-redis": "raftkv.admin.transfer.report:Summary",
-    "tasks list": "raftkv.tasks:TaskInfo",
-}
-"""The class that each command prints with --json."""
 REFUSAL_PHRASES = (
     meeting.OTHER_CLUSTER,
     meeting.OTHER_FOUNDING,

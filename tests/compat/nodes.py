@@ -115,6 +115,7 @@ class NodeProcess:
         """Start the node as a cluster of one, and wait until it serves."""
         self.start("--cluster", f"{self.name}={self.peer}", *options)
         self.wait_until_serving()
+        wait_until("a machine version", lambda: self.status().get("machine_version", 0) is not None)
 
     def wait_until_serving(self):
         """Wait until the node answers a linearizable read, so that it has every acknowledged write."""

@@ -24,6 +24,7 @@ COMMITS = {
     "0.12.0": "cd7d2b69",
     "1.0.0": "3cd3889f",
     "2.0.0": "d2c25beb",
+    "3.0.0": "1e08743a",
 }
 MACHINE_VERSIONS = {
     "0.1.0": 1,
@@ -41,6 +42,7 @@ MACHINE_VERSIONS = {
     "0.12.0": 8,
     "1.0.0": 8,
     "2.0.0": 9,
+    "3.0.0": 10,
 }
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent

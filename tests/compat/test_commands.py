@@ -16,6 +16,7 @@ ADDED = {
     7: ("226-228 240-242 383-389 408-408", 52),
     8: ("172-172", 2),
     9: ("443-443 900-900 910-911", 21),
+    10: ("901-901 912-913", 19),
 }
 """The tags that each version added, and the number of their fields. Never edit a row; begin a new version instead."""
 

@@ -12,7 +12,17 @@ import redis
 import raftkv
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.objects import syncobj
-from tests.compat import features, functions, internals, layouts, long_data, programs, tagged, task_conditions
+from tests.compat import (
+    features,
+    functions,
+    internals,
+    layouts,
+    long_data,
+    programs,
+    tagged,
+    task_conditions,
+    task_limits,
+)
 from tests.compat.nodes import DEADLINE_S, NodeProcess, call, command_line, free_address, wait_until
 from tests.compat.recordings import DATA
 from tests.compat.release import COMMITS, unpack
@@ -25,6 +35,7 @@ since_version_5 = pytest.mark.parametrize("release", [*COMMITS][4:])
 since_version_6 = pytest.mark.parametrize("release", [*COMMITS][5:])
 since_version_7 = pytest.mark.parametrize("release", [*COMMITS][6:])
 since_version_9 = pytest.mark.parametrize("release", [*COMMITS][14:])
+since_version_10 = pytest.mark.parametrize("release", [*COMMITS][15:])
 
 
 @pytest.fixture(params=COMMITS)
@@ -405,8 +416,26 @@ def test_stored_settings_schedules_and_the_conditions_of_tasks_are_kept(release,
 
 
 @pytest.mark.long
-def test_a_directory_that_was_held_at_version_8_opens_whole_and_rises_to_the_held_version(tmp_path):
-    contents, client = restore("2.0.0", "held_at_version_8", tmp_path), free_address()
-    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address(), max_machine_version=9) as node:
+@pytest.mark.parametrize("name", ["task_limits_in_log", "task_limits_in_snapshot"])
+@since_version_10
+def test_declared_limits_untyped_arguments_and_dropped_replies_are_kept(release, name, tmp_path):
+    restore(release, name, tmp_path)
+    client = free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address()) as node:
+        with pytest.raises(redis.ResponseError, match="FORGOTTEN"):
+            call(client, task_limits.RETRY)
+        [lease] = call(client, "RAFTKV.LEASE.GRANT 60000")
+        [claimed] = call(client, f"RAFTKV.TASK.CLAIM {lease} 3 1 limited work")
+        assert len(claimed) == task_limits.DECLARED_LIMIT
+        tasks, _ = task_limits.declare_echo(node)
+        with tasks.worker():
+            assert repr(tasks.get("untyped").result(timeout=DEADLINE_S)) == repr(task_limits.PRICE)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("release", "version", "hold"), [("2.0.0", 8, 9), ("3.0.0", 9, 9), ("3.0.0", 9, 10)])
+def test_a_directory_that_was_held_opens_whole_and_rises_to_the_held_version(release, version, hold, tmp_path):
+    contents, client = restore(release, f"held_at_version_{version}", tmp_path), free_address()
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address(), max_machine_version=hold) as node:
         features.check(client, contents)
-        assert node.status().machine_version == 9
+        assert node.status().machine_version == hold

@@ -1,6 +1,6 @@
 """The tests of the last release that run its pages and examples, each with the files that it runs."""
 
-RELEASE = "2.0.0"
+RELEASE = "3.0.0"
 
 _GUIDE_RUNS = "test_the_examples_of_the_guide_run"
 

@@ -91,6 +91,8 @@ def classes_in(batch):
 def replay(log, lines, budget_place):
     """Yield a step for each entry of `log`, until one cannot be applied."""
     machine, budgets = KvMachine(ModelStore(SimDisk(random.Random(0)), "store")), []
+    if MACHINE_VERSION >= 10:  # by default, such a machine omits long replies
+        machine.local.keeps_reply = lambda *reply: True
     with mock.patch.object(*budget_place, side_effect=lambda: budgets.append(Budget()) or budgets[-1]):
         for index, (term, is_batch, payload) in enumerate(log, 1):
             if not is_batch:

@@ -9,9 +9,7 @@ from pathlib import Path
 from unittest import mock
 
 import raftkv
-from raftkv.history.protocol import Push
 from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.replica.state_drop import DROPPED, StateDrop
 from raftkv.storage.state.directory import StateDirectory
 from raftkv_cli.main import main
 from tests.compat import long_data, tagged
@@ -21,10 +19,18 @@ from tests.compat.old.v2.record_directories import features_in_log, features_in_
 from tests.compat.old.v3.record_directories import layouts_in_log, layouts_in_snapshot
 from tests.compat.old.v4.record_directories import VALUES, export, run, split_cluster
 
-try:
-    from raftkv_cli.history.saved import SavedPlan
-except ModuleNotFoundError:  # since 0.8.0
-    from raftkv.admin.rewind.saved import SavedPlan
+if MACHINE_VERSION < 10:
+    from raftkv.history.protocol import Push
+    from raftkv.replica.state_drop import DROPPED, StateDrop
+
+    try:
+        from raftkv_cli.history.saved import SavedPlan
+    except ModuleNotFoundError:  # since 0.8.0
+        from raftkv.admin.rewind.saved import SavedPlan
+else:
+    from raftkv.admin.history.saved import SavedPlan
+    from raftkv.backup.history.protocol import Push
+    from raftkv.node.replica.state_drop import DROPPED, StateDrop
 
 CRASHED = 77
 RECORDED_PEER_HOST = "127.0.5.1"

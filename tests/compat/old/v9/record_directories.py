@@ -42,7 +42,10 @@ def split_cluster(directory):
     return v4.split_cluster(directory, "--initial-cluster-state", "existing")
 
 
+WRITERS = (
+    task_conditions_in_log, task_conditions_in_snapshot, split_cluster, take_over, *CONTINUOUS_WRITERS,
+    *(write for write in VERSION_7_WRITERS if write is not v4.split_cluster),
+)  # fmt: skip
+
 if __name__ == "__main__":
-    added = (task_conditions_in_log, task_conditions_in_snapshot, held_at_version_8, split_cluster)
-    earlier = [write for write in VERSION_7_WRITERS if write is not v4.split_cluster]
-    record(Path(sys.argv[1]), (*added, take_over, *CONTINUOUS_WRITERS, *earlier))
+    record(Path(sys.argv[1]), (held_at_version_8, *WRITERS))
