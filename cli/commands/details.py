@@ -181,11 +181,12 @@ seconds. If all nodes crash, they forget about a minute of each member's silence
 node that has joined, and to a read-only SyncObj.
 
 THE SETTING voters. This setting takes the place of min_voters. If enough voters answer, a new node catches up and waits
-as a learner, and only then is the node ready. A voter that shuts down first gives its vote to a waiting learner, which
-takes at most 2 seconds. A voter that has been silent for 3 seconds loses its vote to a waiting learner, unless the
-autopilot is paused. If no learner waits, nothing changes. A standby never gets a vote in this way. A node that returns
-empty under a member's name replaces that member as a newcomer, and the old directory is refused from then on. An
-ephemeral node that shuts down leaves at once. Each of these changes needs a majority of the present voters.
+as a learner, and only then is the node ready. A voter that shuts down first gives its vote to a waiting learner. During
+an election or a stall, it keeps trying for 20 seconds, unless the learner shuts down too. A voter that has been silent
+for 3 seconds loses its vote to a waiting learner, unless the autopilot is paused. If no learner waits, nothing changes.
+A standby never gets a vote in this way. A node that returns empty under a member's name replaces that member as a
+newcomer, and the old directory is refused from then on. An ephemeral node that shuts down leaves at once. Each of these
+changes needs a majority of the present voters.
 
 If the nodes disagree about `voters`, the largest value among the connected members applies, and `raftkv doctor` warns.
 If the cluster has more voters than that, no running voter loses its vote, but a voter that stops is not replaced. Each

@@ -25,6 +25,8 @@ COMMIT_TIMEOUT_MS: Final = 3_000
 TRANSFER_AFTER_MS: Final = FINISH_MS + 1_000
 """A leader starts the transfer after this long even if requests remain, because they may never finish."""
 TRANSFER_RETRY_MS: Final = 1_000
+HANDOVER_TIMEOUT_MS: Final = 20_000
+"""A voter stops this long after the shutdown began, even if its successor has not got its vote."""
 
 
 class GracefulShutdown:
@@ -45,7 +47,8 @@ class GracefulShutdown:
         self._router = router
         self._started_ms: int | None = None
         self._next_transfer_ms = 0
-        self._refused = False
+        self._transfer_timeout_ms = DRAIN_TIMEOUT_MS
+        self._refused = self._has_drain_expired = False
         self.finished = False
         """Whether the node may stop: it has drained, or the timeout has expired."""
 
@@ -62,26 +65,37 @@ class GracefulShutdown:
         if is_transfer_due:
             self._router.front_end.stop_serving()
         self._driver.wake()
-        if elapsed_ms >= DRAIN_TIMEOUT_MS:
-            self._end_drain(now_ms, elapsed_ms, drained=drained)
-        elif drained and not self._leave(now_ms):
+        if elapsed_ms >= DRAIN_TIMEOUT_MS and not self._end_drain(now_ms, elapsed_ms, drained=drained):
             return
-        elif not self._can_transfer():
-            self.finished = drained
+        may_leave = drained or self._has_drain_expired
+        if may_leave and not self._leave(now_ms):
+            if elapsed_ms < HANDOVER_TIMEOUT_MS:  # a leader then still needs time for the transfer
+                self._transfer_timeout_ms = max(DRAIN_TIMEOUT_MS, elapsed_ms + TRANSFER_RETRY_MS)
+            else:
+                reason = "the node keeps its vote, although a learner waits; keep its disk until the cluster serves"
+                self._replica.events.warning("handover_incomplete", reason=reason)
+                self._finish(drained=drained)
+        elif not self._can_transfer() or elapsed_ms >= self._transfer_timeout_ms:
+            if may_leave:
+                self._finish(drained=drained)
         elif is_transfer_due and now_ms >= self._next_transfer_ms:
             self._next_transfer_ms = now_ms + TRANSFER_RETRY_MS
             with contextlib.suppress(Refused, InvalidRequest):
                 self._replica.transfer_leadership(None)
 
-    def _end_drain(self, now_ms: int, elapsed_ms: int, *, drained: bool) -> None:
-        """Refuse what still waits, and finish once the writes in the log have been answered, or will not be soon."""
+    def _end_drain(self, now_ms: int, elapsed_ms: int, *, drained: bool) -> bool:
+        """Refuse what still waits. Return whether the writes in the log have been answered, or will not be soon."""
         self._router.refuse_waiting()
         if not self._refused:  # the next loop iteration delivers the errors
             self._refused = True
-            return
+            return False
         is_moving = self._router.requests.writes.answered_after(now_ms - COMMIT_TIMEOUT_MS)
-        self.finished = drained or not is_moving or elapsed_ms >= DRAIN_TIMEOUT_MS + COMMIT_TIMEOUT_MS
-        if self.finished and (not drained or self._can_transfer()):
+        self._has_drain_expired |= drained or not is_moving or elapsed_ms >= DRAIN_TIMEOUT_MS + COMMIT_TIMEOUT_MS
+        return self._has_drain_expired
+
+    def _finish(self, *, drained: bool) -> None:
+        self.finished = True
+        if not drained or self._can_transfer():
             in_flight, role = self._router.counts().held, str(self._replica.role)
             self._replica.events.warning("drain_incomplete", in_flight=in_flight, role=role)
 

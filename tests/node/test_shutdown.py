@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 from raftkv.kv.replies import OK
 from raftkv.node.router.frontend.stopping import FINISH_MS, STOPPING
-from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, TRANSFER_AFTER_MS, GracefulShutdown
+from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, HANDOVER_TIMEOUT_MS, TRANSFER_AFTER_MS, GracefulShutdown
 from raftkv.raft import Role
 from tests.router.harness import RouterHarness
 
@@ -86,3 +86,17 @@ def test_a_write_that_is_still_arriving_after_the_drain_is_refused():
     harness.router.open(2, "", SimpleNamespace(input_bytes=1, preceding_bytes=0))
     GracefulShutdown(Mock(), Mock(monotonic_ms=lambda: harness.now_ms), Mock(), harness.router).poll()
     assert harness.do("INCR n", connection=2) == [STOPPING]
+
+
+def test_a_voter_asks_to_leave_after_a_drain_that_has_timed_out():
+    """Without a leader, the requests in flight outlast the drain."""
+    harness = RouterHarness(timeout_ms=60_000)
+    harness.lead()
+    harness.do("INCR n")
+    runtime, replica = Mock(monotonic_ms=lambda: harness.now_ms), Mock()
+    shutdown = GracefulShutdown(Mock(), runtime, replica, harness.router, lambda now_ms: False)
+    for elapsed_ms in range(0, HANDOVER_TIMEOUT_MS + 1, 1_000):
+        shutdown.poll()
+        assert shutdown.finished == (elapsed_ms == HANDOVER_TIMEOUT_MS)
+        harness.pass_time(1_000)
+    assert replica.events.warning.call_args_list[0].args == ("handover_incomplete",)
