@@ -90,7 +90,8 @@ def purge(yes: bool, admin: Admin, as_json: bool) -> None:
 
     It also drops the changes that are kept for watches, the replies that are kept for retries, and the past calls of
     machines. No earlier state can be rebuilt afterwards. Backups are not affected, and a continuous backup holds every
-    value that was written. The exit code is 1 if a node was not purged, or past values are left.
+    value that was written. The exit code is 1 if a node was not purged, or past values are left. Instances that the
+    setting voters has replaced are only named, because their disks cannot be reached.
     """
     status = admin.status()
     if not yes:
@@ -104,6 +105,12 @@ def purge(yes: bool, admin: Admin, as_json: bool) -> None:
             print_line(f"{name} was not purged: {problem}", err=True)
         for what in result.left:
             print_line(f"not erased: {what}", err=True)
+    if result.replaced:
+        print_line(
+            f"warning: the disks of the stopped learners {', '.join(result.replaced)} were not reached, and may still "
+            "hold the deleted data; delete those disks, or purge again if such a node returns",
+            err=True,
+        )
     if status.report is not None and status.report.backup_log is not None:
         print_line(
             "warning: the continuous backup still holds the deleted data, until retention has deleted all full backups "

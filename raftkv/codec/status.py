@@ -258,6 +258,11 @@ class GroupStatus(Struct, frozen=True):
     same_users: bool = True
     other_settings: list[str] = []
 
+    @property
+    def contacts(self) -> list[GroupNode]:
+        """The nodes that are worth asking: all but the stopped learners of a group that has a leader."""
+        return [node for node in self.nodes if node.online or node.membership != "learner" or self.leader is None]
+
 
 class SplitStatus(Struct, frozen=True):
     """A split. `outcome` is pending, released (the child is not known to serve yet), opened or aborted."""

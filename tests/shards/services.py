@@ -25,6 +25,7 @@ class Host:
     ready_to_serve = True
     log_is_applied = False
     stays_single = ""
+    dispensable = set
     term = 1
 
     def __init__(self, driver, voters=("n1",), standbys=(), *, leads=True, epoch=0, cluster_id=b""):

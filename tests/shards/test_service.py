@@ -243,6 +243,14 @@ def test_enable_needs_to_know_that_no_member_is_embedded():
         host.service.admin.enable()
 
 
+def test_enable_does_not_wait_for_a_replaced_instance():
+    host = Host(unsharded(), ("n1", "n2"))
+    del host.health["n2"]
+    host.dispensable = lambda: {"n2"}
+    host.service.admin.enable()
+    assert len(host.proposed) == 1
+
+
 def test_a_split_waits_for_a_standby_that_lags_by_few_but_slow_entries():
     """Otherwise writes would pause until the abort, and the standby would have to be emptied."""
     host = Host(enabled(), standbys=("n4",))

@@ -26,11 +26,15 @@ _DROP_REPLIES: Final = "RAFTKV.DROPREPLIES"
 
 
 class Purge(Struct):
-    """The nodes that were `purged`, why the others `failed`, and which past values are `left` in the state."""
+    """The nodes that were `purged`, why the others `failed`, and which past values are `left` in the state.
+
+    The members in `replaced` are dispensable, so they are no failure. But their disks, if any remain, were not reached.
+    """
 
     purged: list[str] = []
     failed: dict[str, str] = {}
     left: list[str] = []
+    replaced: list[str] = []
 
 
 def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
@@ -43,6 +47,9 @@ def purge_history(admin: Admin, status: ClusterStatus) -> Purge:
     for prefix, members, found in parts if groups else [("", admin, status)]:
         left = [_compact_changes(members), _drop_replies(members)]
         for node in found.nodes:
+            if found.is_dispensable(node):
+                result.replaced.append(prefix + node.name)
+                continue
             try:
                 if node.client is None:
                     raise InvalidRequest("it is unreachable")

@@ -76,7 +76,7 @@ def find_groups(
     answers: dict[str, ClusterStatus | str] = {}
     with ThreadPoolExecutor(_THREADS) as pool:
         while True:
-            waiting += [node.client for one in maps for group in one.groups for node in group.nodes if node.client]
+            waiting += [node.client for one in maps for group in one.groups for node in group.contacts if node.client]
             if not (waiting := [address for address in dict.fromkeys(waiting) if address not in answers]):
                 break
             answers |= zip(waiting, pool.map(partial(_ask, admin, first, timeout_s), waiting), strict=True)

@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Iterator
+from itertools import filterfalse
 from typing import Any, Final
 
 from raftkv.admin.cluster import Admin
@@ -46,7 +47,7 @@ def observed_uses(admin: Admin, status: ClusterStatus) -> Iterator[str]:
     """Yield a sentence for each use of the cluster that sharding may break."""
     clients, calls, with_several_keys = Counter[str](), Counter[str](), set()
     requests = [("CLIENT", "ID"), ("CLIENT", "LIST"), ("INFO", "commandstats"), ("COMMAND",)]
-    for node in status.nodes:
+    for node in filterfalse(status.is_dispensable, status.nodes):
         try:
             with admin.at(node.client).open_connection(node.client or "", timeout_s=NODE_TIMEOUT_S) as connection:
                 replies: list[Any] = [connection.call(*request) for request in requests]

@@ -43,6 +43,9 @@ ELECTABILITY_CHECK_MS: Final = 6_000
 """After this long without a leader, a node with an uncertain log tail checks whether one can be elected at all."""
 READER_GONE_MS: Final = 1_000
 """A reader that has not reconnected after this long no longer keeps empty voters from founding a cluster."""
+_SHARDED: Final = AnnounceResponse(
+    Verdict.SHARDED, "an embedded node cannot join a sharded cluster; use raftkv.connect() instead"
+)
 _NAME_TAKEN: Final = "is a member with another data directory"
 """Leaders of every release refuse a wiped node with these words."""
 
@@ -324,6 +327,9 @@ class JoinProtocol:
         raft = self._replica.raft
         if raft.role is Role.LEADER and health.incarnation and not raft.view.knows(sender, health.incarnation):
             self._successors[sender] = health.incarnation  # it may be removed before it has announced itself here
+        is_sharded = health.embedded and self._replica.machine.shards is not None
+        if is_sharded and raft.role is Role.LEADER and self._replica.versions.log_is_known:
+            self._send(sender, _SHARDED)  # it was stopped when sharding was enabled, and a member does not announce
         if not health.committed:
             self.holders.pop(sender, None)
         elif (holder := self.holders.get(sender)) is not None and holder.lost_ms is None:
@@ -421,8 +427,7 @@ class JoinProtocol:
         """Return the response to a node that may be unable to apply this leader's log, or None if it can."""
         versions = self._replica.versions
         if announce.embedded and self._replica.machine.shards is not None:
-            reason = "an embedded node cannot join a sharded cluster; use raftkv.connect() instead"
-            return AnnounceResponse(Verdict.SHARDED, reason)
+            return _SHARDED
         if (objection := versions.objection(node, announce.machine_version)) is not None:
             return AnnounceResponse(Verdict.REFUSED, objection)
         if announce.machine_version < versions.supported and not versions.log_is_known:

@@ -55,7 +55,9 @@ class ShardAdmin:
             self._check_no_embedded_member()
 
     def _check_no_embedded_member(self) -> None:
-        reports = {name: self._group.context.health(name) for name in self._replica.raft.view.nodes}
+        """A dispensable member may be embedded too. If it returns, the leader makes it stop (`membership.join`)."""
+        needed = sorted({*self._replica.raft.view.nodes} - self._replica.dispensable())
+        reports = {name: self._group.context.health(name) for name in needed}
         if embedded := [name for name, health in reports.items() if health is not None and health.embedded]:
             raise InvalidRequest(
                 f"a sharded cluster cannot have embedded nodes, and this one has {', '.join(embedded)}; "
