@@ -156,6 +156,7 @@ class Cluster:
             node.spare = True
         for position in self.swarm.outdated:
             self.machines[position].supported_version = self.machines[position].max_version = self.swarm.old_version
+        self.checker.versions.spares_learners = self.swarm.tuning.autopilot.voters > 0
         probes = self.checker.probes
         self.faults = FaultScheduler(seed, self.swarm, self.schedule, self.network, self.machines, self.trace, probes)
         self.workload.nodes = self
@@ -163,6 +164,7 @@ class Cluster:
         self._configuration: Configuration | None = None
         by_name = {node.name: node for node in self.machines}
         probes.is_alive = lambda name: by_name[name].alive
+        probes.successors = lambda name: self._successors(by_name[name])
         probes.is_sending = lambda name: by_name[name].replica._sender.floor is not None
         self.checker.median_wall_offset_ms = lambda: sorted(node.wall_offset_ms for node in self.nodes)[
             len(self.nodes) // 2
@@ -184,6 +186,22 @@ class Cluster:
             known = {member.incarnation for member in configuration.members if member.id == machine.name}
             if machine.incarnation and machine.incarnation in known:
                 machine.wiped = False
+
+    def _successors(self, voter: SimNode) -> set[tuple[str, int]]:
+        """Return the caught-up learners that could take the vote of `voter`, as far as it knows, with their start counts."""
+        raft, committed = voter.replica.raft, self.checker.committed_configuration[1]
+        known = raft.membership.at(raft.committed)
+        holders = [one.outgoing or one.voters for one in (committed, known)]
+        if not all(voter.name in names and len(names) == self.swarm.tuning.autopilot.voters for names in holders):
+            return set()
+        return {
+            (node.name, node.start_count)
+            for node in self.running
+            if node.name not in {*holders[0], *holders[1], *committed.standbys, *raft.configuration.standbys}
+            if all(raft.view.incarnations.get(one.name) == one.incarnation for one in (node, voter))
+            if node.replica.ready_to_serve and node.replica.raft.counts and not (node.stopping or node.paused)
+            if voter.is_ephemeral or not node.is_ephemeral
+        }
 
     @property
     def nodes(self) -> list[SimNode]:

@@ -106,7 +106,7 @@ def _unfinished_changes(nodes: Sequence[SimNode]) -> list[str]:
     """Return the membership changes that are still unfinished. All `nodes` have the same configuration.
 
     A wiped node under a member's name is not reported, because it waits for an operator. Nor is an ephemeral
-    learner beside disks, because an empty place may be reserved for a disk.
+    learner whose vote would leave the disks no majority, or whose place is reserved for a learner with a disk.
     """
     raft = nodes[0].replica.raft
     configuration = raft.configuration
@@ -118,12 +118,13 @@ def _unfinished_changes(nodes: Sequence[SimNode]) -> list[str]:
         problems.append(f"{raft.leader} leads, and {configuration.voters} vote")
     joining = set(configuration.learners).difference(configuration.standbys)
     kept = nodes[0].world.tuning.autopilot.voters
-    beside_disks = not known.keys().isdisjoint(nodes[0].world.tuning.with_disks)
+    disks = {*nodes[0].world.tuning.with_disks} & {*configuration.voters, *joining}
+    is_reserved = bool(disks & joining) or 0 < 2 * len(disks) <= len(configuration.voters) + 1
     problems += [
         f"{node.name} does not vote yet"
         for node in nodes
         if node.name in joining and known[node.name] in (0, node.incarnation)
-        if not (beside_disks and node.is_ephemeral)
+        if not (node.is_ephemeral and is_reserved and len(configuration.voters) < kept)
         if not (node.replica.waits_for_vote and sum(one.name in configuration.voters for one in nodes) >= kept)
     ]
     return problems

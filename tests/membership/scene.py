@@ -79,8 +79,11 @@ class Scene:
 
 
 @contextlib.contextmanager
-def running(nodes, /, **settings):
+def running(nodes, /, held="", **settings):
+    """The node `held` allows only the previous machine version."""
     scene = Scene(nodes, AutopilotSettings(**settings))
+    if held:
+        scene.nodes[held].max_version -= 1
     with capture_logs(scene.cluster.trace, scene.cluster.world):
         for node in scene.cluster.nodes:
             node.start()

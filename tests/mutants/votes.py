@@ -4,7 +4,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from raftkv.node.membership import autopilot
+from raftkv.node.membership import autopilot, votes
 from raftkv.node.membership.leaving import Leaving
 from raftkv.node.membership.votes import Votes
 from raftkv.raft import changes, leader
@@ -13,7 +13,7 @@ from tests.membership import test_votes
 from tests.mutants.cluster import simulated
 from tests.mutants.mutant import Checks
 from tests.mutants.registry import plant
-from tests.sim.test_lifecycle import KEPT_VOTERS
+from tests.sim.test_lifecycle import BESIDE_DISKS, KEPT_VOTERS
 
 
 def _violating(test, rule):
@@ -54,10 +54,27 @@ def a_silent_voter_is_always_demoted(patch):
     patch.setattr(autopilot, "reassign", lambda voters, wanted, vacant, *_: (dict.fromkeys(vacant, ""), []))
 
 
-@plant("vote-needs-successor", by=Checks((partial(test_votes.test_closing_voters_hand_their_votes_over, 3),)))
+@plant("vote-needs-successor", by=simulated(KEPT_VOTERS, "shutdown hands over"))
 def a_closing_voter_keeps_its_vote(patch):
     """It does so although a learner waits."""
     patch.setattr(Leaving, "_handover", lambda self, kept, now_ms: ((), ()))
+
+
+@plant("shutdown-hands-over", by=simulated(KEPT_VOTERS, "shutdown hands over"))
+def a_closing_voter_does_not_outwait_an_election(patch):
+    """It waits no longer for a successor than without one."""
+    patch.setattr(Leaving, "_has_successor", lambda self: False)
+
+
+@plant("empty-place-is-filled", by=simulated(BESIDE_DISKS, "liveness"))
+def an_ephemeral_learner_never_votes_beside_disks(patch):
+    """Every empty place is reserved for a disk."""
+    reassign = votes.reassign
+
+    def only_to_disks(voters, wanted, vacant, waiting, disks):
+        return reassign(voters, wanted, vacant, [node for node in waiting if node in disks or not disks], disks)
+
+    patch.setattr(votes, "reassign", only_to_disks)
 
 
 @plant(

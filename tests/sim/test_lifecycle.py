@@ -44,6 +44,9 @@ VISITORS = replace(
     fault_phase_ms=3_000,
 )
 KEPT_VOTERS = with_kept_voters(replace(AUTO_REMOVAL, nodes=3, spares=3, fault_phase_ms=5_000), 3)
+BESIDE_DISKS = with_kept_voters(
+    replace(VISITORS, tuning=replace(VISITORS.tuning, with_disks=("n1", "n2", "n3"))), voters=5
+)
 
 
 @pytest.mark.long
@@ -53,8 +56,9 @@ KEPT_VOTERS = with_kept_voters(replace(AUTO_REMOVAL, nodes=3, spares=3, fault_ph
         (SHUTDOWNS, {"shutdown-drains", "shutdown-transfers"}),
         (PREFERRED_LEADER, {"autopilot-waits"}),
         pytest.param(AUTO_REMOVAL, {"autopilot-spares-live-members"}, marks=pytest.mark.long),
+        (KEPT_VOTERS, {"shutdown-hands-over"}),
     ],
-    ids=["shutdown", "leadership transfer", "removal"],
+    ids=["shutdown", "leadership transfer", "removal", "shutdown in an election"],
 )
 def test_the_situation_arises_and_the_cluster_survives(swarm, hazards) -> None:
     """Within a few seeds, each probe counts at least once."""

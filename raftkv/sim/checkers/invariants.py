@@ -167,7 +167,7 @@ class ClusterChecker:
             self._applied_entries[index] = identity
             if kind is not EntryKind.BATCH and payload is not None:
                 self._configurations.append((index, term, decode_configuration(payload)))
-                self.versions.check_configuration(index, self._configurations[-1][2].members)
+                self.versions.check_configuration(index, self._configurations[-1][2])
             elif payload is not None:
                 batch = decode_batch(payload)
                 self.versions.check_batch(index, batch.machine_version)

@@ -5,7 +5,7 @@ from typing import Protocol
 from raftkv.kv.cluster_settings import ClusterSettings
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.kv.versions.rules import RULES
-from raftkv.raft.types import Index, Member, NodeId
+from raftkv.raft.types import Configuration, Index, Member, NodeId
 from raftkv.sim.trace import Violation
 
 
@@ -28,10 +28,13 @@ class VersionChecker:
         """The version of the newest batch."""
         self.members: tuple[Member, ...] = ()
         """The members in the newest configuration."""
+        self.spares_learners = False
+        """Whether the nodes have the setting `voters`, with which the version does not wait for a stopped learner."""
+        self._needed: list[NodeId] = []
         self._changes: int | None = None
 
     def check_batch(self, index: Index, version: int) -> None:
-        """Check that the version never falls, and rises only as far as every member supports and allows."""
+        """Check that the version never falls, and rises only as far as every needed member supports and allows."""
         if version < self.version:
             raise Violation(
                 "version order", f"entry {index} has version {version}, after an entry of version {self.version}"
@@ -39,7 +42,7 @@ class VersionChecker:
         if version > self.version:
             self.version = version
             self._check_support(index)
-            holding = [member.id for member in self.members if self.machines[member.id].max_version < version]
+            holding = [name for name in self._needed if self.machines[name].max_version < version]
             if holding:
                 raise Violation(
                     "version held", f"entry {index} raises the version to {version} while {holding} hold it back"
@@ -54,13 +57,15 @@ class VersionChecker:
             raise Violation("settings order", f"entry {index} holds change {changes} of the settings, after {before}")
         self._changes = changes
 
-    def check_configuration(self, index: Index, members: tuple[Member, ...]) -> None:
-        """Check that every member can apply the log."""
-        self.members = members
+    def check_configuration(self, index: Index, configuration: Configuration) -> None:
+        """Check that every needed member can apply the log."""
+        self.members = configuration.members
+        learners = {*configuration.learners} - {*configuration.standbys, *configuration.outgoing}
+        self._needed = [one.id for one in self.members if not (self.spares_learners and one.id in learners)]
         self._check_support(index)
 
     def _check_support(self, index: Index) -> None:
-        outdated = [member.id for member in self.members if self.machines[member.id].supported_version < self.version]
+        outdated = [name for name in self._needed if self.machines[name].supported_version < self.version]
         if outdated:
             raise Violation(
                 "version supported", f"at entry {index} the members {outdated} do not support version {self.version}"

@@ -264,6 +264,7 @@ _TABLE: Final = (
     (202, "autopilot-waits", "autopilot makes leadership flap", "the autopilot transfers leadership"),
     (203, "shutdown-drains", "shutdown drops requests", "a graceful shutdown begins with requests in flight"),
     (204, "shutdown-transfers", "shutdown causes an election", "a leader begins a graceful shutdown"),
+    (205, "shutdown-hands-over", "shutdown loses the majority", "a voter with a successor stops during an election"),
     (211, "lease-lasts-ttl", "lease ends early", "a lease expires"),
     (212, "lease-ends", "election resets a lease", "a lease expires under a later leader than the one that renewed it"),
     (213, "stale-token", "paused lock holder writes", "a write under a stale token is in the log"),

@@ -52,6 +52,8 @@ class Probes:
         self.is_alive: Callable[[NodeId], bool] = lambda node: True
         self.is_sending: Callable[[NodeId], bool] = lambda node: False
         """Returns whether a node is sending a snapshot."""
+        self.successors: Callable[[NodeId], set[tuple[NodeId, int]]] = lambda node: set()
+        """Returns the learners that could take a node's vote, with their start counts."""
         self.is_member: Callable[[NodeId, Incarnation], bool] = lambda node, incarnation: True
         """Returns whether this incarnation is the member of that name, and not its successor."""
         self.leaders = leaders
@@ -107,6 +109,8 @@ class Probes:
         """Observe the start of a graceful shutdown."""
         self.hits["shutdown-drains"] += has_requests
         self.hits["shutdown-transfers"] += raft.role is Role.LEADER
+        is_leaderless = raft.leader is None or not self.is_alive(raft.leader)
+        self.hits["shutdown-hands-over"] += is_leaderless and bool(self.successors(raft.node))
 
     def autopilot_acts(self, *, removes: bool) -> None:
         """Observe the autopilot removing a member, or else transferring leadership."""

@@ -14,6 +14,7 @@ from raftkv.raft import Raft
 from raftkv.raft.changes import Change, begin
 from raftkv.raft.ready import Role
 from raftkv.raft.types import Member
+from raftkv.sim.faults import process
 from raftkv.sim.faults.base import FaultContext
 from raftkv.sim.faults.disk import wipe
 from raftkv.sim.node import SimNode
@@ -29,6 +30,29 @@ MIN_VOTERS = (1, 3, 3, 4)
 
 REPLACE_TRIES = 20
 """The number of tries for a replacement, which must wait for the wiped node to restart."""
+
+IN_ELECTION = 0.7
+"""While a learner waits for a vote, the fraction of graceful shutdowns that coincide with the loss of the leader."""
+
+
+def shutdown(context: FaultContext, rng: random.Random) -> None:
+    """Shut a node down gracefully. If it is a voter with a successor, the leader may die or stall at that moment."""
+    leaders = _leading(context)
+    followers = [node for node in context.nodes if node.serves and not node.stopping and node not in leaders]
+    voters = [node for node in followers if context.probes.successors(node.name)]
+    if not voters or rng.random() >= IN_ELECTION:
+        process.shutdown(context, rng)
+        return
+    for leader in leaders:
+        if rng.random() < 0.5:
+            context.fired(leader, "kill")
+            leader.kill()
+        elif not leader.paused:
+            context.fired(leader, "pause")
+            leader.pause()
+            context.undo(rng, (500, 6_000), leader.resume)
+    context.fired(voter := rng.choice(voters), "shutdown")
+    voter.shut_down()
 
 
 def join(context: FaultContext, rng: random.Random) -> None:

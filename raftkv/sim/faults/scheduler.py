@@ -56,7 +56,7 @@ KINDS: Final[dict[str, Callable[[FaultContext, Random], None]]] = {
     "upgrade": upgrades.upgrade,
     "roll_back": upgrades.roll_back,
     "restore": disk.restore,
-    "shutdown": process.shutdown,
+    "shutdown": membership.shutdown,
     "outage": process.outage,
     "foreign_file": disk.foreign_file,
     "quota": disk.quota,
