@@ -7,6 +7,7 @@ import importlib.util
 import json
 import os
 import re
+import secrets
 import socket
 import sys
 from collections.abc import Callable, Mapping
@@ -40,7 +41,7 @@ class Raftkv(ReplicatedServers):
     settings = "3 nodes, defaults: writes are fsynced on a majority, reads are linearizable"
     python: ClassVar[str] = sys.executable
     """The interpreter that runs the nodes."""
-    options: ClassVar[tuple[str, ...]] = ()
+    options: tuple[str, ...] = ()
     """Additional options for `raftkv node`."""
     peer_proxies: Mapping[str, str] | None = None
     """The address through which the other nodes reach each node, if they do not connect directly."""
@@ -180,6 +181,20 @@ class PythonClientRaftkv(Raftkv):
         """Close the clients, and kill the servers."""
         self._clients.close()
         super().end()
+
+
+class EncryptedRaftkv(Raftkv):
+    """raftkv with a cluster secret, which encrypts the traffic between the nodes."""
+
+    name = "raftkv, secret"
+    settings = "raftkv with a cluster secret"
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.secret_file = directory / "secret"
+        self.secret_file.touch(0o600)
+        self.secret_file.write_text(secrets.token_hex(), encoding="ascii")
+        self.options = ("--secret-file", str(self.secret_file))
 
 
 class TlsRaftkv(Raftkv):
