@@ -61,7 +61,9 @@ def test_slices_are_bounded_and_add_up_to_the_pieces(sizes):
 
 
 @pytest.mark.parametrize(
-    "reply", [bytes(MIB), [bytes(MIB)], [bytes(MIB), *[b"short"] * 20]], ids=["string", "one", "many"]
+    "reply",
+    [bytes(MIB), [bytes(MIB)], [bytes(MIB), *[b"short"] * 20], [bytes(500)] * (MIB // 508 + 1)],
+    ids=["string", "one", "many", "in bulk"],
 )
 @on_a_loop
 async def test_a_reply_is_charged_in_full_until_its_last_byte_is_sent(sink, reply):
