@@ -124,15 +124,16 @@ class FastPath:
             is_write = spec.kind is _WRITE
             connection.fast_request = FastRequest(counters_for(request), now_ms, is_write, request)
             if is_write:
-                if spec.random and (user := connection.user) is not None and user != DEFAULT:  # it may hold a script
-                    command = for_user(command, user)
+                run = WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id)
+                if type(command) is not Set:
+                    if (
+                        spec.random and (user := connection.user) is not None and user != DEFAULT
+                    ):  # it may hold a script
+                        command = for_user(command, user)
+                    run.sheddable, run.returns_values = type(command) is Once, returns_values(request)
                 commands.append(command)
                 sizes.append(size)
-                sheddable = type(command) is Once
-                returns = type(command) is not Set and returns_values(request)
-                runs.append(
-                    WriteRun(connection, connection.next_ticket, 1, deadline_ms, connection.id, sheddable, returns)
-                )
+                runs.append(run)
             else:
                 reads = ReadRun(connection, connection.next_ticket, [command], deadline_ms, connection.freshness)
                 latest_reads[connection] = reads
