@@ -62,6 +62,7 @@ class Router:
         self.submit = front_end.submit
         self.submit_each = front_end.submit_each
         self.flush = front_end.flush if self._held_replies is None else self._flush_and_confirm
+        self.flush_reads = front_end.flush_reads
         self.fenced = front_end.fenced
         self.settle = front_end.settle
         self.ended = front_end.ended

@@ -257,6 +257,18 @@ class FrontEnd:
             budget.resume_postponed()
             self._wake()
 
+    def flush_reads(self, now_ms: int) -> bool:
+        """Do only the part of `flush` that answers reads on the fast path. Return whether that has left nothing to do.
+
+        It does nothing if the next read index or an invalidation should leave before those replies.
+        """
+        reads, tracking = self._requests.reads, self._tracking
+        if reads.indexes.is_asking or tracking.outbox.messages or tracking.backlog.jobs:
+            return False
+        reads.serve(now_ms)
+        self.fast_path.deliver(now_ms)
+        return not (self.overload.commands or self.connections.dirty or self.blocked.woken)
+
     @property
     def _at_rest(self) -> bool:
         """Whether `flush` has nothing to do besides requests in flight, not even a per-iteration budget to renew."""
