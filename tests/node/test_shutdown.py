@@ -3,10 +3,13 @@
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+from raftkv.embedded.run import STOP_SECONDS
 from raftkv.kv.replies import OK
 from raftkv.node.router.frontend.stopping import FINISH_MS, STOPPING
 from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, HANDOVER_TIMEOUT_MS, TRANSFER_AFTER_MS, GracefulShutdown
 from raftkv.raft import Role
+from raftkv.server.backup.uploader import FINISH_S
+from raftkv.server.server import CLOSE_STORAGE_SECONDS
 from tests.router.harness import RouterHarness
 
 CLIENTS = range(2, 12)
@@ -100,3 +103,8 @@ def test_a_voter_asks_to_leave_after_a_drain_that_has_timed_out():
         assert shutdown.finished == (elapsed_ms == HANDOVER_TIMEOUT_MS)
         harness.pass_time(1_000)
     assert replica.events.warning.call_args_list[0].args == ("handover_incomplete",)
+
+
+def test_an_embedded_node_is_given_the_time_for_its_whole_shutdown():
+    """Otherwise `close` would blame the disk, or the program would exit before the last upload."""
+    assert STOP_SECONDS > HANDOVER_TIMEOUT_MS / 1000 + FINISH_S + CLOSE_STORAGE_SECONDS
