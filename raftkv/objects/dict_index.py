@@ -107,12 +107,22 @@ class IndexOperations[Value]:
 
     @operation
     async def range(
-        self, start: Any = None, stop: Any = None, *, limit: int | None = None, consistent: bool = False
+        self,
+        start: Any = None,
+        stop: Any = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        consistent: bool = False,
     ) -> dict[Any, Value]:
         """Return up to `limit` items with ``start <= label < stop``, in the order of their labels.
 
         None is no bound. Items with equal labels come in any order. An item with many labels comes once, at its lowest
         label between the bounds. See `find` for `consistent`.
+
+        With `reverse`, the highest label comes first, and an item with many labels comes at its highest. The bounds
+        keep their meaning. The first call sorts the labels. After that, the cost in either direction follows the
+        number of items returned and the dict's changes since the last query, and not the size of the dict.
 
         Raises:
             InvalidArguments: Two labels, or a label and a bound, have no order.
@@ -120,7 +130,7 @@ class IndexOperations[Value]:
         if limit is not None and to_integer("limit", limit) < 0:
             raise InvalidRequest(f"limit is {limit}; it must be at least 0, or None for no limit")
         most = None if limit is None else min(limit, 1 << 62)
-        return await self._items(lambda labels: islice(labels.between(start, stop), most), consistent)
+        return await self._items(lambda labels: islice(labels.between(start, stop, reverse), most), consistent)
 
     @operation
     async def counts(self, *, consistent: bool = False) -> Counter[Any]:

@@ -31,7 +31,7 @@ class Labels:
         """Return the number of fields for each label."""
         return {label: 1 if isinstance(group, bytes) else len(group) for label, group in self._groups.items()}
 
-    def between(self, start: Any, stop: Any) -> Iterator[tuple[bytes, Any]]:
+    def between(self, start: Any, stop: Any, reverse: bool) -> Iterator[tuple[bytes, Any]]:
         """Yield the fields with ``start <= label < stop`` and their labels, in the order of those. None is no bound."""
         if self._order is None:
             self._order = self._sorted()
@@ -41,7 +41,7 @@ class Labels:
             end = len(order) if stop is None else bisect_left(order, stop)
         except TypeError as error:
             raise InvalidArguments(f"start and stop must be comparable with the labels: {error}") from None
-        for position in range(first, end):
+        for position in reversed(range(first, end)) if reverse else range(first, end):
             yield from zip(self.fields(order[position]), repeat(order[position]))
 
     def _sorted(self) -> list[Any]:
@@ -101,10 +101,10 @@ class Labels:
 class ManyLabels(Labels):
     """Like `Labels`, but `put` takes a frozenset of labels."""
 
-    def between(self, start: Any, stop: Any) -> Iterator[tuple[bytes, Any]]:
-        """Yield each field only once, with its lowest label between the bounds."""
+    def between(self, start: Any, stop: Any, reverse: bool) -> Iterator[tuple[bytes, Any]]:
+        """Yield each field only once, with the first of its labels between the bounds."""
         seen = set()
-        for field, label in super().between(start, stop):
+        for field, label in super().between(start, stop, reverse):
             if field not in seen:
                 seen.add(field)
                 yield field, label

@@ -17,6 +17,7 @@ from raftkv import ReplicatedDict, aio
 from raftkv.client import channel
 from raftkv.errors import InvalidArguments, InvalidRequest
 from raftkv.objects import dict_index, key_locks
+from raftkv.objects.dict_labels import Labels
 from tests.objects.conftest import DEADLINE_SECONDS
 from tests.scale import scaled
 from tests.waiting import wait_until
@@ -64,6 +65,7 @@ def test_queries_agree_with_the_dict_after_random_writes(node, client, items, mo
         }
         assert index.range(start, stop) == between
         assert [*index.range(start, stop, limit=3).values()] == sorted(between.values())[:3]
+        assert [*index.range(start, stop, limit=3, reverse=True).values()] == sorted(between.values())[::-1][:3]
 
 
 def test_an_index_with_many_labels_agrees_with_the_dict(items):
@@ -81,6 +83,17 @@ def test_an_index_with_many_labels_agrees_with_the_dict(items):
         assert index.find(label).keys() == {key for key in labels if label in labels[key]}
         assert index.range(start).keys() == lowest.keys()
         assert [lowest[key] for key in index.range(start, limit=2)] == sorted(lowest.values())[:2]
+        highest = {key: max(below) for key in labels if (below := labels[key] & set(range(start)))}
+        assert [highest[key] for key in index.range(stop=start, reverse=True)] == sorted(highest.values())[::-1]
+
+
+@pytest.mark.parametrize("many", [False, True])
+def test_a_reversed_range_visits_no_label_beyond_its_limit(items, many, monkeypatch):
+    items.update({number: number for number in range(300)})
+    index, visited, fields = items.index(lambda number: [number] if many else number, many=many), [], Labels.fields
+    index.range(limit=1)
+    monkeypatch.setattr(Labels, "fields", lambda labels, label: visited.append(label) or fields(labels, label))
+    assert [*index.range(stop=200, limit=3, reverse=True)] == visited == [199, 198, 197]
 
 
 @pytest.mark.parametrize("bad", ["text", b"bytes", 0, [[]]])
