@@ -415,6 +415,9 @@ class Tasks(TasksOperations, Threaded):
         worker waits out outages. If it is refused later or its node stops, it logs ``worker_failed``, and the end of
         the block raises that error. It handles no signal, and does not run in a forked child.
 
+        If you enter the block without ``with``, keep it in a variable. Once nothing refers to an open block, the worker
+        logs ``worker_failed`` and stops.
+
         Args:
             concurrency: How many tasks run at a time, up to 500.
             queues: The queues to serve. The default is every queue that the application names.
@@ -428,7 +431,7 @@ class Tasks(TasksOperations, Threaded):
         """
         from raftkv.tasks import in_process  # a producer needs none of the worker's modules
 
-        return in_process.running(self, in_process.Options(concurrency, queues, lease, drain))
+        return in_process.block(self, in_process.Options(concurrency, queues, lease, drain))
 
     def get(self, task_id: str) -> TaskHandle[Any]:
         """Return a handle on the task with this id, without asking the cluster."""
@@ -465,7 +468,7 @@ class AsyncTasks(TasksOperations, Asynchronous):
         """
         from raftkv.tasks import in_process
 
-        return in_process.running_async(self, in_process.Options(concurrency, queues, lease, drain))
+        return in_process.async_block(self, in_process.Options(concurrency, queues, lease, drain))
 
     def get(self, task_id: str) -> AsyncTaskHandle[Any]:
         """Return a handle on the task with this id, without asking the cluster."""

@@ -3,11 +3,13 @@
 import asyncio
 import inspect
 import os
+import threading
+import weakref
 from collections.abc import AsyncIterator, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, wait
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager
 from datetime import timedelta
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from raftkv.embedded.node import Node
 from raftkv.errors import InvalidSettings
@@ -56,8 +58,33 @@ def _run(worker: Worker) -> None:
         raise
 
 
+def block(app: TasksOperations, options: Options) -> AbstractContextManager[None]:
+    """Return the block of a worker, which logs it if the program drops the block while it is open."""
+    created = _running(app, options)
+    weakref.finalize(created, _dropped, created.gen, os.getpid(), threading.get_ident()).atexit = False
+    return created
+
+
+def async_block(app: TasksOperations, options: Options) -> AbstractAsyncContextManager[None]:
+    """Like `block`, for ``async with``."""
+    created = _running_async(app, options)
+    weakref.finalize(created, _dropped, created.gen, os.getpid(), threading.get_ident()).atexit = False
+    return created
+
+
+def _dropped(generator: Any, process: int, thread: int) -> None:
+    """Report an open block that nothing refers to. Python closes its `generator` next, which stops the worker."""
+    is_async = inspect.isasyncgen(generator)
+    if os.getpid() != process or not (generator.ag_suspended if is_async else generator.gi_suspended):
+        return
+    _events.error("worker_failed", reason="nothing refers to its open block any more; keep the block in a variable")
+    if not is_async and threading.get_ident() != thread:
+        # The garbage collector may be running in a thread of the worker or the node, for which the drain would wait.
+        threading.Thread(target=generator.close, name="raftkv-drain", daemon=False).start()
+
+
 @asynccontextmanager
-async def running_async(app: TasksOperations, options: Options) -> AsyncIterator[None]:
+async def _running_async(app: TasksOperations, options: Options) -> AsyncIterator[None]:
     """Run a worker of `app` during the block, with its coroutines on the caller's event loop."""
     worker, process = _create(app, options, asyncio.get_running_loop()), os.getpid()
     ended = asyncio.wrap_future(in_thread(lambda: _run(worker), "raftkv-worker"))
@@ -76,7 +103,7 @@ async def running_async(app: TasksOperations, options: Options) -> AsyncIterator
 
 
 @contextmanager
-def running(app: TasksOperations, options: Options) -> Iterator[None]:
+def _running(app: TasksOperations, options: Options) -> Iterator[None]:
     """Run a worker of `app` during the block, with its coroutines on an event loop of its own."""
     with _own_loop() as loop:
         worker, process = _create(app, options, loop), os.getpid()

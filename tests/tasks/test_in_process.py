@@ -308,12 +308,61 @@ def test_a_forked_child_that_leaves_the_block_stops_nothing(tasks):
 
 
 @long
-def test_a_worker_whose_node_stops_raises_at_the_end_of_its_block(monkeypatch):
-    failed = threading.Event()
-    monkeypatch.setattr("raftkv.tasks.in_process._events.error", lambda *_, **fields: failed.set())
+def test_a_worker_whose_node_stops_raises_at_the_end_of_its_block(failures):
     with raftkv.Node(None, client=None) as node, pytest.raises(raftkv.Unavailable), raftkv.Tasks(node).worker():  # noqa: PT012
         node.close()
-        assert failed.wait(DEADLINE_SECONDS)
+        wait_until("the failure is logged", lambda: failures)
+
+
+@pytest.fixture
+def failures(monkeypatch):
+    """The errors that the blocks of workers log."""
+    logged = []
+    monkeypatch.setattr("raftkv.tasks.in_process._events.error", lambda event, **_: logged.append(event))
+    return logged
+
+
+def is_worker_running():
+    return any(each.name == "raftkv-worker" for each in threading.enumerate())
+
+
+def test_only_a_block_that_is_dropped_while_it_is_open_is_logged(tasks, failures):
+    tasks.worker()
+    with tasks.worker():
+        pass
+    assert failures == []
+    tasks.worker().__enter__()
+    assert failures == ["worker_failed"]
+    wait_until("the worker has stopped", lambda: not is_worker_running())
+
+
+def test_a_dropped_asyncio_block_is_logged_and_stops_its_worker(cluster, failures):
+    async def program():
+        async with raftkv.connect_async(cluster.url) as client:
+            tasks = raftkv.aio.Tasks(client, queue="dropped")
+            async with tasks.worker():
+                pass
+            assert failures == []
+            await tasks.worker().__aenter__()
+            await asyncio.to_thread(wait_until, "the worker has stopped", lambda: not is_worker_running())
+
+    asyncio.run(program())
+    assert failures == ["worker_failed"]
+
+
+@long
+def test_a_block_that_its_own_task_collects_does_not_wait_for_that_task(tasks, failures):
+    is_dropped = threading.Event()
+    collect = tasks.task(name="collect")(lambda: is_dropped.wait(DEADLINE_SECONDS) and gc.collect() >= 0)
+    cycle = [tasks.worker(drain=2 * DEADLINE_SECONDS)]
+    cycle[0].__enter__()
+    cycle.append(cycle)
+    handle = collect.enqueue()
+    wait_until("the task runs", lambda: handle.info().state == "running")
+    del cycle
+    is_dropped.set()
+    assert (handle.result(DEADLINE_SECONDS), failures) == (True, ["worker_failed"])
+    wait_until("the worker has stopped", lambda: not is_worker_running())
 
 
 def test_a_worker_of_an_older_release_loosens_no_limit(cluster, tasks):
