@@ -14,7 +14,7 @@ from raftkv.client.item_queues import Contender
 from raftkv.client.operation import operation, result_of
 from raftkv.client.pipeline import AtomicQueue, decode_all, raise_error, unwrap, unwrap_transaction
 from raftkv.client.transaction import Attempt, TransactionFlow
-from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, WatchFailed
+from raftkv.errors import InvalidRequest, RaftkvError, ReplyError, TaskLost, Unavailable, WatchFailed
 
 
 class _NoLock(nullcontext[None]):
@@ -49,6 +49,8 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         """Whether it has taken a step."""
         self._contender: Contender | None = None
         """In `transact`, the call's place in the item queues."""
+        self._guards: list[AnyCommand] = []
+        """The checks of `Job.guard` in this block. They precede its commands, and have no place in `results`."""
         self._final_commands: list[AnyCommand] = []
         self.results: list[Any] = []
         """The result of each queued command, available after the block. It is empty if objects took part."""
@@ -81,19 +83,28 @@ class BaseTransaction[Client: BaseClient, Connection: BaseConnection](AtomicQueu
         attempt = self._active
         if attempt is None:
             return
+        guards, self._guards = self._guards, []
         commands = self._end_block()
         try:
             async with self._lock:  # a task that was not awaited may still be reading
                 if error is None:
                     if outside_writes.is_in_transact():
                         await self._refuse_if_nested(attempt, commands)
-                    flow = self._commit_flow(attempt, commands)
-                    outcomes = await self._step(attempt, flow) if self._needs_commit(commands) else []
-                    self.results = decode_all(outcomes, self._client._decode)
+                    sent = guards + commands
+                    flow = self._commit_flow(attempt, sent)
+                    outcomes = await self._step(attempt, flow) if self._needs_commit(sent) else []
+                    self.results = decode_all(outcomes[len(guards) :], self._client._decode)
                 elif attempt.is_bound:
                     # Another event loop or process has nothing to undo; let `error` propagate.
                     with suppress(Unavailable):
                         await self._step(attempt, attempt.abandon())
+        except ReplyError as refusal:
+            if not guards or refusal.code != "TASKLOST":
+                raise
+            raise TaskLost(
+                "the transaction did not happen, because its attempt has ended, was replaced or cancelled, or belongs to "
+                "another cluster; stop the attempt's work"
+            ) from None
         finally:
             self._leave()
         self._raise_outcome(commands, error)

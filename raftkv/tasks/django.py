@@ -21,7 +21,8 @@ These things differ from other backends:
 - A result has only its last error, and is ``READY`` while it waits for a retry. A cancelled task is ``FAILED``.
 - ``worker_ids`` has an empty string for each attempt. ``started_at`` and ``last_attempted_at`` are known only while the
   task runs.
-- The worker sends ``task_started`` and ``task_finished`` for each attempt, before the attempt's commit.
+- The worker sends ``task_started`` and ``task_finished`` for each attempt, before the attempt's commit. An attempt
+  that ends with `raftkv.TaskLost` sends no ``task_finished``.
 """
 
 import asyncio
@@ -44,7 +45,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules, import_string
 
-from raftkv.errors import InvalidSettings, UnknownTask
+from raftkv.errors import InvalidSettings, TaskLost, UnknownTask
 from raftkv.support.dates import datetime
 from raftkv.tasks.app import Tasks
 from raftkv.tasks.control import Postponed
@@ -184,6 +185,8 @@ class Backend(_BaseBackend):  # type: ignore[misc]
         except Postponed:
             raise
         except BaseException as error:
+            if BaseExceptionGroup("", [error]).subgroup(TaskLost):  # Django would log it as the task's failure
+                raise
             path = f"{type(error).__module__}.{type(error).__qualname__}"
             result.errors.append(_base.TaskError(exception_class_path=path, traceback=traceback.format_exc()))
             self._finish(result, "FAILED")

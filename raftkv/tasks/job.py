@@ -123,6 +123,37 @@ class Job:
         client = self.writes._committer()
         return datetime.now(UTC) if client is None else cast("datetime", client.now())
 
+    def guard(self, transaction: AtomicQueue) -> None:
+        """Let `transaction` commit only while this attempt is the task's current one. Use it to save progress::
+
+            with client.transaction() as t:
+                job.guard(t)
+                progress.using(t).set(job.id, step)
+
+        Otherwise the end of the block, or ``transact``, raises `TaskLost` and writes nothing. Let that exception end
+        the task: the worker does not count or log it as a failure, because the attempt is already over.
+
+        Call it anywhere inside the block of a client's or a lock's transaction, blocking or asyncio, without ``await``.
+        The guard takes no round trip, and adds nothing to ``results``. Without a worker, it checks nothing.
+
+        - Only the transaction's queued commands and views are guarded. Writes through ``t.now``, and plain writes
+          through a client or an object, take effect even after the attempt is over.
+        - The client must belong to the task's cluster, and its user needs access to the task's queue. Once the task
+          has been deleted, a user without access to all keys gets ``NOPERM`` instead of `TaskLost`.
+        - In a sharded cluster, the keys need the hash tag ``{raftkv}``. Otherwise the error is ``CROSSSLOT``.
+
+        Raises:
+            InvalidRequest: `transaction` is no transaction, or its block is not running.
+        """
+        if transaction is self.writes:  # they commit only with this attempt anyway
+            return
+        if not isinstance(transaction, BaseTransaction):
+            raise InvalidRequest(f"guard takes a client's or a lock's transaction, not {type(transaction).__name__}")
+        if not transaction._is_open:
+            raise InvalidRequest("the transaction has ended or has not begun; call guard inside its block")
+        if self.writes._client is not None:
+            transaction._guards.append(read(as_done, "RAFTKV.TASK.CHECK", self.id, self.fence))
+
 
 RUNNING: Final[ContextVar[tuple[object, Job] | None]] = ContextVar("raftkv_job", default=None)
 """Inside a task: the source of its application, and its job."""
