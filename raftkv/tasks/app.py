@@ -40,6 +40,7 @@ _PARENTS_PER_TRANSACTION: Final = 20_000
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
 _StartHook = TypeVar("_StartHook", bound=Callable[[], object])
+_EnqueueHook = TypeVar("_EnqueueHook", bound=Callable[[dict[str, str]], object])
 _AttemptHook = TypeVar("_AttemptHook", bound=Callable[[Job], Iterator[object] | AbstractContextManager[object]])
 
 
@@ -81,6 +82,7 @@ class TasksOperations(Coordinated):
         self.importer: Callable[[str, str], None] | None = None
         """Registers the task with a given name and queue, in an application whose task names are module paths."""
         self.start_hooks: list[Callable[[], object]] = []
+        self.enqueue_hooks: list[Callable[[dict[str, str]], object]] = []
         self.attempt_hooks: list[Callable[[Job], Any]] = []
 
     def __reduce__(self) -> NoReturn:
@@ -120,7 +122,8 @@ class TasksOperations(Coordinated):
                 raise InvalidSettings("on Windows, only an `async def` task can have a soft_timeout")
             if called in self.registered or called == SCHEDULE_TASK:
                 raise InvalidSettings(f"there is already a task called {called}; give one of them another name=")
-            self.registered[called] = task = kind(self._backend, self.source, function, called, given, self.queue)
+            task = kind(self._backend, self.source, function, called, given, self.queue, self.enqueue_hooks)
+            self.registered[called] = task
             return task
 
         return register if function is None else register(function)
@@ -134,6 +137,27 @@ class TasksOperations(Coordinated):
         if not callable(hook):
             raise InvalidSettings(f"a hook must be a function, not {hook!r}")
         self.start_hooks.append(hook)
+        return hook
+
+    def on_enqueue(self, hook: _EnqueueHook) -> _EnqueueHook:
+        """Decorate a function that adds text, such as a request id, to a dict. The task gets that as ``job.headers``.
+
+        Each `Task.enqueue` of this application calls the hooks in order, in the caller's context, with one new dict.
+        Their results are ignored. If a hook raises, `enqueue` raises that exception and sends nothing.
+
+        - Names and values are `str`, and may take 64 KiB together. They also count towards the 1 MiB of the arguments.
+        - Headers are stored with the call, so every retry has them, including one by hand. They do not affect the
+          call's id. If that id is in use, the existing task keeps its own headers.
+        - A task that another task enqueues inherits no headers. The hooks run again, in that attempt's context, so
+          restore the context with `around_attempt`.
+        - The calls of `cron` and `schedule` belong to no request. They run no hook, and have no headers.
+        - A worker of raftkv 3.0 does not start a call that has headers. The call waits for a newer worker, and uses no
+          retry.
+        """
+        deferred = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+        if not callable(hook) or any(is_kind(hook) for is_kind in deferred):
+            raise InvalidSettings(f"a hook on enqueue must be a function without `async` or `yield`, not {hook!r}")
+        self.enqueue_hooks.append(hook)
         return hook
 
     def around_attempt(self, hook: _AttemptHook) -> _AttemptHook:

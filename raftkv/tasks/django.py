@@ -7,7 +7,8 @@ The backport is used if it is in ``INSTALLED_APPS``, or if Django has no tasks o
 
 With Django 5.2, install the backport with ``pip install django-tasks``. A task's queue and priority come from Django's
 ``@task``. ``raftkv_task(export).options(id=…)`` gives a call the options that Django lacks. With
-``takes_context=True``, ``context.job`` is the attempt's `raftkv.Job`.
+``takes_context=True``, ``context.job`` is the attempt's `raftkv.Job`. A backend's ``app`` is its `raftkv.Tasks`, on
+which you register hooks.
 
 A worker serves all ``QUEUES``, or every queue if that list is empty. The worker imports the ``tasks`` module of each
 installed app. If a queued task is defined in another module, the worker imports that module within seconds. Before and

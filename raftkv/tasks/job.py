@@ -8,8 +8,10 @@ from dataclasses import dataclass, field
 from datetime import UTC
 from typing import Any, Final, cast
 
-from raftkv.client.command import AnyCommand
+from raftkv.client.base_transaction import BaseTransaction
+from raftkv.client.command import AnyCommand, read
 from raftkv.client.pipeline import AtomicQueue, DeferredWrites, Participant
+from raftkv.client.replies import as_done
 from raftkv.coordination.grants import Custodian, holds_grant
 from raftkv.errors import InvalidRequest
 from raftkv.support.dates import datetime
@@ -89,6 +91,7 @@ class Job:
             Objects join them with ``using(job.writes)``. Using `writes` raises in a forked process, and after the task
             has ended.
         name: The task's name.
+        headers: The text that the hooks of `Tasks.on_enqueue` have added to the call. Every attempt gets the same.
 
     **Conflicts.** If something that the task has read through ``using(job.writes)`` changes before the commit, the
     whole task is queued again at once, without using a retry. A worker does that up to 100 times for one attempt, and
@@ -116,6 +119,7 @@ class Job:
     fence: int = 0
     writes: JobWrites = field(default_factory=JobWrites, repr=False)
     name: str = ""
+    headers: dict[str, str] = field(default_factory=dict, repr=False, compare=False)
 
     @property
     def now(self) -> datetime:

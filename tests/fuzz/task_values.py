@@ -32,14 +32,17 @@ def run(data):
     for signature in SIGNATURES:
         with suppress(InvalidArguments):
             signature.decode_arguments(data)
+        with suppress(InvalidArguments):
+            signature.decode_headers(data)
         with suppress(ValueError, RecursionError):
             signature.decode_result(data)
 
 
 def seeds():
-    """Return a tagged and a plain value, as arguments and as results."""
+    """Return a tagged and a plain value, as arguments and as results, and a call with headers."""
     signature = SIGNATURES[0]
-    return [data for each in VALUES for data in (signature.encode_arguments([each], {}), signature.encode_result(each))]
+    calls = [(signature.encode_arguments([each], {}), signature.encode_result(each)) for each in VALUES]
+    return [*(data for call in calls for data in call), signature.encode_arguments([1], {}, {"request": "17"})]
 
 
 TARGET = Target("task_values", run, seeds)

@@ -1,6 +1,7 @@
 """A Django program that enqueues its own tasks and checks their results. A worker runs the same module."""
 
 import asyncio
+import contextvars
 import os
 from datetime import timedelta
 
@@ -9,6 +10,7 @@ from django.conf import settings
 from django.db import connection
 from django.utils import timezone
 
+import raftkv
 from raftkv_cli.polling import wait_until
 
 OPTIONS = {"url": os.environ["SAMPLE_URL"], "tasks": {"django_program.fail": {"retries": 1, "backoff": 0}}}
@@ -19,9 +21,9 @@ settings.configure(
 django.setup()
 
 if django.VERSION < (6,):
-    from django_tasks import exceptions, signals, task
+    from django_tasks import default_task_backend, exceptions, signals, task
 else:
-    from django.tasks import exceptions, signals, task
+    from django.tasks import default_task_backend, exceptions, signals, task
 
 from asgiref.sync import sync_to_async  # noqa: E402
 
@@ -53,6 +55,23 @@ def fail():
     raise KeyError("no luck")
 
 
+request = contextvars.ContextVar("request", default="none")
+default_task_backend.app.on_enqueue(lambda headers: headers.update(request=request.get()))
+default_task_backend.app.around_attempt(lambda job: request.set(job.headers["request"]))
+
+
+@task(takes_context=True)
+async def relay(context, is_last=False):
+    return context.job.headers if is_last else (await relay.aenqueue(is_last=True)).id
+
+
+@task(takes_context=True)
+def cancel_and_save(context):
+    tasks.get(context.job.id).cancel()
+    with raftkv.connect(OPTIONS["url"]) as client:
+        client.transact(context.job.guard)
+
+
 tasks = application()
 
 
@@ -72,6 +91,11 @@ def main():
     found = echo.get_result(result.id)
     assert (found.args, found.kwargs, found.task.queue_name, found.task.priority) == ([1, [2]], {"job": "x"}, "mail", 5)
     assert [outcome(asyncio.run(later.aenqueue())).return_value for _ in range(2)] == ["later"] * 2
+    with request.set("17"):
+        relayed = relay.enqueue()
+    assert outcome(relay.get_result(outcome(relayed).return_value)).return_value == {"request": "17"}
+    outcome(cancel_and_save.enqueue())
+    assert outcome(echo.enqueue()).return_value[-1] != ["FAILED"]  # Django logs each such signal as an error
     deferred = later.using(run_after=timezone.now() + timedelta(hours=1)).enqueue()
     assert (later.get_result(deferred.id).status, tasks.get(deferred.id).info().state) == ("READY", "scheduled")
     with pytest.raises(exceptions.TaskResultDoesNotExist):

@@ -25,7 +25,7 @@ for line in sys.stdin:
 
 
 def test_the_backend_keeps_djangos_contract(start, tmp_path, monkeypatch):
-    """Results, errors, queues, priorities, deferral, coroutines, signals, and connections that are renewed."""
+    """Results, errors, queues, priorities, deferral, coroutines, signals, headers, guards, and connections that are renewed."""
     with Cluster(1) as cluster:
         monkeypatch.setenv("SAMPLE_URL", cluster.url)
         monkeypatch.setenv("SAMPLE_DB", str(tmp_path / "db"))

@@ -59,7 +59,9 @@ def with_asyncio(job, url, key):
     return asyncio.run(save())
 
 
-@pytest.mark.parametrize("save", [in_block, in_transact, through_a_view, beside_a_view, under_a_lock, with_asyncio])
+@pytest.mark.parametrize(
+    "save", [in_block, in_transact, through_a_view, pytest.param(beside_a_view, marks=long), under_a_lock, with_asyncio]
+)
 def test_a_guarded_transaction_commits_during_its_attempt_and_not_after_it(cluster, tasks, save):
     """The guard is not among the results, so they are the same without a worker."""
     client, key, jobs = cluster.url if save is with_asyncio else cluster.client, tasks.queue, []
