@@ -116,7 +116,8 @@ SCORES = [0.0, -0.0, 1.5, 1e300, float("inf")] * 8
         ([*MEMBERS, None], False),
         ([*MEMBERS, b"v" * 512], False),
         ([b"v"] * (CHUNK_VALUES + 1), False),
-        ([], False),
+        ([], True),
+        ({}, False),
         (b"v", False),
     ],
 )

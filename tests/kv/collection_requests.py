@@ -1,4 +1,4 @@
-"""Random writes to two collections of each type, and the reads of them whose replies a node may keep."""
+"""Random writes to two collections of each type and two HyperLogLogs, and the reads of them whose replies a node may keep."""
 
 import contextlib
 
@@ -10,6 +10,7 @@ _READS = """
 hgetall h#; hkeys h#; hvals h#; smembers s#; sdiff s#; sinter s#; sunion s1 s2; lrange l# 0 -1; lrange l# 1 1
 zrange z# 0 9 withscores; zrevrange z# 0 3; zrangebyscore z# 0 1 withscores limit 0 5; zrangebyscore z# -0 1 limit 0 5
 zcount z# (0 2; zcount z# (-0 2; zlexcount z# - +; zrangebylex z# [a (c; zrangebylex z# (a [c; hgetall z#
+pfcount p#; pfcount p1 p2; pfcount h#
 xrange x# - +; xrevrange x# + - count 1; xrange x# - + count 0; xrange x# (5-0 18446744073709551615
 """
 
@@ -22,6 +23,7 @@ zadd Z ch|xx|gt|nx|incr SCORE M; zadd Z SCORED; zincrby Z 1 M; zrem Z M; zpopmin
 zremrangebyscore Z SCORE SCORE; zremrangebyrank Z 0 0|100; zunionstore Z 2 Z Z weights -1 2; zrangestore Z Z 1 -1
 xadd X 5-* M M; xadd X maxlen 3 5-* M M; xdel X ID; xtrim X maxlen 0|1|2; xsetid X 5-9; xgroup create X g 0 mkstream
 xreadgroup group g c count 1 streams X >; xgroup destroy X g; xack X g ID; xautoclaim X g d 0 0
+pfadd P M; pfadd P MEMBERS; pfmerge P P; setrange P 20|9000 a|b; setbit P 130|50000 0|1; append P a
 rename ANY ANY; copy ONE TWO replace; del|unlink ANY; move ANY 1; copy ANY ANY db 1 replace; swapdb 0 1; set ANY LONG
 """
 
@@ -41,9 +43,9 @@ SCORES = ("0", "-0", "1", "2", "2.5", "inf", "-inf")
 
 def random_write(rng, *, expiries=True):
     """Return a request. In its form, a word in capitals stands for random arguments, and `|` separates choices."""
-    kind, many = rng.choice("hslzx"), range(rng.choice((3, 3, 140, 530)))
+    kind, many = rng.choice("hslzxp"), range(rng.choice((3, 3, 140, 530)))
     words = {
-        **{letter.upper(): lambda letter=letter: letter + rng.choice("112") for letter in "hslzx"},
+        **{letter.upper(): lambda letter=letter: letter + rng.choice("112") for letter in "hslzxp"},
         "ANY": lambda: kind + rng.choice("112"),
         "ONE": lambda: kind + "1",
         "TWO": lambda: kind + "2",
@@ -63,5 +65,5 @@ def random_write(rng, *, expiries=True):
 def fresh_replies():
     """Have every machine in this process compute its replies, and leave the kept ones as they are."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(RepeatedReads, "read", lambda self, read, command, key, keys: read(command, keys))
+        patch.setattr(RepeatedReads, "read", lambda self, read, command, keys: read(command, keys))
         yield

@@ -78,6 +78,16 @@ def test_the_second_reply_is_kept_and_charged_like_the_first(driver, read):
     assert outcome(driver.machine, parsed(read)) == fresh
 
 
+@pytest.mark.parametrize(
+    "change", ["PFADD p new", "SETRANGE p 9000 x", "SETBIT p 50000 1", "APPEND p x", "PFMERGE p q"]
+)
+def test_the_count_of_a_dense_value_follows_each_change(driver, change):
+    driver.write([b"SET", b"p", b"HYLL" + bytes(12_300)], "PFADD q a")
+    assert [driver.read("PFCOUNT p") for _ in range(3)] == [0] * 3
+    driver.write(change)
+    assert driver.read("PFCOUNT p") != 0
+
+
 def test_a_changed_collection_is_kept_again_once_it_stays_the_same(driver):
     driver.read("LRANGE l 0 -1"), driver.read("LRANGE l 0 -1")
     driver.write("LSET l 0 c")
