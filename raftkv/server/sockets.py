@@ -87,11 +87,11 @@ async def listen_at(setting: str, address: Address, listen: Callable[[Address], 
         raise CannotListen(f"{flag(setting)} {address} {problem}") from error
 
 
-async def check_free(setting: str, address: Address) -> None:
-    """Check that `address`, the value of `setting`, is not in use. Other problems are left to `listen_at`.
+async def check_free(setting: str, address: Address, *, is_strict: bool = False) -> None:
+    """Check that `address`, the value of `setting`, is not in use. Unless `is_strict`, `listen_at` reports the rest.
 
     Raises:
-        CannotListen: the address is in use.
+        CannotListen: the check has failed.
     """
 
     async def bind(address: Address) -> None:
@@ -101,7 +101,7 @@ async def check_free(setting: str, address: Address) -> None:
                     (host, address.port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
                 ).close()
             except OSError as error:
-                if error.errno == errno.EADDRINUSE:
+                if is_strict or error.errno == errno.EADDRINUSE:
                     raise
 
     await listen_at(setting, address, bind)

@@ -177,7 +177,7 @@ def change_stored(monkeypatch, **offsets):
 def test_a_running_node_and_its_reader_exclude_each_other(make_node, tmp_path):
     with make_node() as node, pytest.raises(raftkv.DirectoryInUse, match="--server"):
         Node(tmp_path / "data", read_only=True).start()
-    with Node(tmp_path / "data", read_only=True), pytest.raises(raftkv.DirectoryInUse):
+    with Node(tmp_path / "data", read_only=True), pytest.raises(raftkv.DirectoryInUse, match="read_only"):
         make_node(timeout=0.1).start()
     node.start()
 

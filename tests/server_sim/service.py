@@ -11,13 +11,15 @@ from raftkv_cli.commands.init_files import UNFOUNDED_FILE
 from tests.automation import rules
 from tests.server_sim import commands, log
 from tests.server_sim.fleet import DEADLINE_S
-from tests.server_sim.hosts import PEER_PORT, SECRET
+from tests.server_sim.hosts import CLIENT_PORT, PEER_PORT, SECRET
 from tests.server_sim.steps import Operator
+from tests.server_sim.world import tcp
 from tests.server_sim.world.network import NETWORK
 
 NAME, VOTERS = "service.test", 3
 JOIN = f"{NAME}:{PEER_PORT}"
 MOVES = ("shake", "replace", "return_empty", "lose_volumes", "move_all", "outage", "hidden_outage", "contact_vanishes")
+MOVES += ("newcomer_stalls", "return_removed")
 
 
 def run(fleet, *moves):
@@ -165,6 +167,36 @@ class Service:
         self._operator.vanish(contact)
         self._list(host for host in self._instances() if host is not contact)
         self._require(fleet.wait(lambda: fleet.ledger.lists(newcomer)), rules.RECOVERS, "a newcomer asks only once")
+
+    def newcomer_stalls(self):
+        """The name lists a newcomer first, which is cut off before it has the data. The others serve programs."""
+        fleet, members = self._fleet, self._instances()
+        (newcomer,) = self._add()
+        self._list([newcomer, *members])
+        self._operator.start(newcomer)
+        fleet.wait(lambda: newcomer.node)
+        self._operator.partition(newcomer, *members)
+        fleet.pause(self._rng.uniform(0, 5))
+        if not newcomer.node.end_index:
+            is_open = (newcomer.machine, CLIENT_PORT) in tcp.listeners
+            self._require(not is_open, rules.RECOVERS, "a newcomer without data accepts clients")
+            code = commands.run(fleet, "health", "--server", f"{NAME}:{CLIENT_PORT}", timeout_s=DEADLINE_S)
+            self._require(code == 0, rules.RECOVERS, "a newcomer hides the members from `raftkv health`")
+
+    def return_removed(self):
+        """An instance returns with its disk after its removal. It fails, and joins once its disk is empty."""
+        fleet, members = self._fleet, self._instances()
+        (extra,) = self._add()
+        self.reunite()
+        self._operator.close(extra)
+        servers = ",".join(str(host.client) for host in members)
+        words = "member", "remove", extra.name, "--yes", "--server", servers
+        if commands.run(fleet, *words, timeout_s=DEADLINE_S) == 0:
+            fleet.start(extra, restarts=0)
+            process = extra.process
+            has_failed = fleet.wait(lambda: process.exit_code == 1)
+            self._require(has_failed, rules.EXIT_CODE, "a removed instance does not report that it cannot run")
+            self._operator.wipe(extra)
 
     def outage(self):
         """The operator takes newcomers for a new service, while the name lists the members, which they cannot reach."""

@@ -417,8 +417,11 @@ class JoinProtocol:
         """The log does not record who has removed a member."""
         shards = self._replica.machine.shards
         group = "" if shards is None else f" --group {shards.group}"
+        cause = ". An operator has removed it, or the autopilot after a long silence. To bring it back, "
+        if self._replica.kept_voters():
+            return f"{cause}empty its data directory and start it again. It then joins like any new node"
         return (
-            ". An operator has removed it, or the autopilot after a long silence. To bring it back, run "
+            f"{cause}run "
             f"`raftkv member add {node}={announce.peer_address}{group}`, and start it again. It then votes, until you run "
             f"`raftkv member demote {node}{group}`"
         )
