@@ -17,7 +17,7 @@ from typing import Annotated, ClassVar, Final
 from msgspec import Meta
 
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR
-from raftkv.kv.command import Command, Read, Trait, Write
+from raftkv.kv.command import Command, Read, Write
 from raftkv.kv.commands.declaration import Family
 from raftkv.kv.commands.hashes import ExpireFields, open_for_writing
 from raftkv.kv.commands.local_wait import LocalWait, Natural, number, options
@@ -184,12 +184,7 @@ def _parse_compare_and_set(args: Sequence[bytes]) -> Command:
 
 
 FAMILY.declare(
-    "raftkv.hcas",
-    -4,
-    "write denyoom fast",
-    _parse_compare_and_set,
-    "Set a field if it has the expected value",
-    traits=Trait.RETURNS_VALUES,
+    "raftkv.hcas", -4, "write denyoom fast", _parse_compare_and_set, "Set a field if it has the expected value"
 )
 
 
