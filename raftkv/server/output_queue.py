@@ -78,7 +78,7 @@ class OutputQueue:
         parts: list[memoryview] = []
         room = SLICE_BYTES
         while pieces and room:
-            if parts and len(pieces[0]) > SLICE_BYTES:
+            if parts and len(pieces[0]) > room:
                 break
             parts.append(part := memoryview(pieces[0])[self._offset : self._offset + room])
             room -= len(part)

@@ -5,7 +5,7 @@ import functools
 
 import pytest
 
-from raftkv.codec.resp import encode_replies
+from raftkv.codec.resp import encode_pieces, encode_replies
 from raftkv.kv.replies import Pushes
 from raftkv.node.router.overload.limits import REPLY_RESERVE_FACTOR
 from raftkv.node.router.overload.reply_budget import ReplyBudget
@@ -77,6 +77,14 @@ async def test_a_reply_is_charged_in_full_until_its_last_byte_is_sent(sink, repl
     assert sink.reply_budget.is_tight
     assert await read_everything(wires[0]) == encode_replies([reply], 2)
     assert not sink.reply_budget.is_tight
+
+
+def test_only_a_long_string_makes_a_piece_longer_than_a_slice():
+    text = bytes(MIB)
+    pushes = [*[message(bytes(2000))] * 300, message(text)]
+    pieces = encode_pieces(pushes, 3, SLICE_BYTES)
+    assert b"".join(pieces) == encode_replies(pushes, 3)
+    assert [piece is text for piece in pieces if len(piece) > SLICE_BYTES] == [True]
 
 
 @pytest.mark.parametrize("has_own_pattern", [False, True])
