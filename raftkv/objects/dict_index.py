@@ -146,11 +146,20 @@ class IndexOperations[Value]:
             if start:
                 await self._yield_to_other_tasks()
             page = dict(wanted[start : start + PAGE_ITEMS])
-            for name, stored in zip(page, await self._client(consistent).hmget(self._owner.name, page), strict=True):
+            for name, stored in zip(page, await self._stored([*page], consistent), strict=True):
                 with suppress(Undecodable):  # it has changed just now, like one with another label
                     if stored is not None and self._has_label(name, value := json.read(name, stored), page[name]):
                         items[to_key(name)] = value
         return items
+
+    async def _stored(self, fields: list[bytes], consistent: bool) -> list[bytes | None]:
+        """Read `fields`, in halves if their values exceed the node's limit. The node never refuses a single field."""
+        try:
+            return await self._client(consistent).hmget(self._owner.name, fields)
+        except ReplyError as error:
+            if "ask for fewer fields" not in str(error) or not (half := len(fields) // 2):
+                raise
+        return await self._stored(fields[:half], consistent) + await self._stored(fields[half:], consistent)
 
     async def _query(self, answer: Callable[[Labels], _Result], consistent: bool) -> _Result:
         called, is_linearizable = next(self._tickets), self._is_linearizable(consistent)

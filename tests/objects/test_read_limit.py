@@ -102,3 +102,12 @@ def test_the_ways_that_the_errors_name_read_everything(client):
         cursor, page = client.sscan("set", cursor or 0, count=500)
         members += map(json.loads, page)
     assert sorted(members) == VALUES
+
+
+def test_an_index_reads_large_values_in_smaller_parts(client):
+    items = dict.fromkeys(range(500), "x" * 40000)
+    large = raftkv.ReplicatedDict(client, "large")
+    large.update(items)
+    with pytest.raises(ReplyError):
+        large.get_many(items)
+    assert large.index(len).find(40_000) == items
