@@ -458,7 +458,11 @@ class Tasks(TasksOperations, Threaded):
         return in_process.block(self, in_process.Options(concurrency, queues, lease, drain))
 
     def get(self, task_id: str) -> TaskHandle[Any]:
-        """Return a handle on the task with this id, without asking the cluster."""
+        """Return a handle on the task with this id, without asking the cluster.
+
+        The result has its annotated type only if this `Tasks` defines the task. Otherwise an annotated `Decimal`, `UUID`
+        or date arrives as text, and a record as a dict. So import the task's module before you calculate with a result.
+        """
         return TaskHandle(self._backend, check_name(task_id, "the id"), self._decode)
 
 
@@ -495,7 +499,7 @@ class AsyncTasks(TasksOperations, Asynchronous):
         return in_process.async_block(self, in_process.Options(concurrency, queues, lease, drain))
 
     def get(self, task_id: str) -> AsyncTaskHandle[Any]:
-        """Return a handle on the task with this id, without asking the cluster."""
+        """Return a handle on the task with this id, without asking the cluster. See `raftkv.Tasks.get`."""
         return AsyncTaskHandle(self._backend, check_name(task_id, "the id"), self._decode)
 
 
