@@ -147,6 +147,32 @@ def test_a_long_latency_is_in_seconds_and_errors_count_as_requests(show, tab):
     assert {"5 s", "10 s"} < set(tab.texts("#latency text"))
 
 
+def test_the_tiles_of_requests_and_latency_say_that_they_cover_one_node(show, tab):
+    rates = {"reads_per_s": 0, "writes_per_s": 1, "others_per_s": 0, "errors_per_s": 0}
+    show(clients=2, samples=[{"at_ms": recording()["now_ms"], **rates, "write_p99_ms": 0}])
+    assert tab.texts("#tiles .note")[2:4] == ["this node, 2 clients", "this node, p99"]
+    assert tab.texts("#tiles .value")[3] == "< 1 ms"
+
+
+@pytest.mark.parametrize(
+    ("changes", "gaps", "elections"),
+    [
+        ([(4, None), (4, "n1")], ["–"], 0),
+        ([(4, None), (6, None), (6, "n1")], ["–"], 0),
+        ([(4, None), (4, "n1"), (4, None), (4, "n1")], ["–"], 0),
+        ([(4, None), (4, "n1"), (4, None), (5, None), (5, "n3")], ["2.0 s", "–"], 1),
+        ([(4, None), (5, None), (5, "n2")], ["2.0 s"], 1),
+    ],
+    ids=["restart", "restart-after-elections", "reconnection", "failover", "own-victory"],
+)
+def test_finding_a_leader_is_no_election(show, tab, changes, gaps, elections):
+    began_ms = recording()["now_ms"] - 10_000
+    show(role_changes=[{"at_ms": began_ms + 1000 * n, "term": t, "leader": by} for n, (t, by) in enumerate(changes)])
+    assert tab.texts("#elections td:nth-child(4)") == gaps
+    assert len(tab.texts("#throughput .election")) == elections
+    assert sum(not since.startswith("before") for since in tab.texts("#elections td:first-child")) == elections
+
+
 @pytest.mark.parametrize("width", [390, 900])
 def test_every_cell_is_within_the_width_of_its_box(show, tab, width):
     show(width=width)

@@ -29,7 +29,7 @@ class ReplicaStatistics:
         self.elections = 0
         """The terms in which this node was a candidate."""
         self.leader_changes = 0
-        """The terms in which this node has known a leader."""
+        """The terms in which this node has known a leader, apart from the term that it found on its disk."""
         self.snapshots_sent = 0
         self.snapshots_failed = 0
         self.snapshots_installed = 0
@@ -38,6 +38,8 @@ class ReplicaStatistics:
 
     def role_changed(self, change: RoleChange, now_ms: int) -> None:
         """Record a change of role, term or known leader."""
+        if not self.role_changes and change.role not in (Role.CANDIDATE, Role.LEADER) and change.leader is None:
+            self._leader_term = change.term  # a restarted node that finds this term's leader has seen no change
         self.role_changes.append((now_ms, change))
         self.leading = change.role is Role.LEADER
         self.uncommitted.clear()

@@ -36,7 +36,7 @@ const plural = (count, noun) => `${whole(count)} ${noun}${count === 1 ? "" : "s"
 const capitalized = (word) => word[0].toUpperCase() + word.slice(1);
 const sentence = (text) => capitalized(text).replace(/\.?$/, ".");
 const names = (list) => new Intl.ListFormat("en").format(list);
-const latency = (ms) => (ms == null ? "–" : ms < 999.5 ? `${short(ms)} ms` : `${short(ms / 1000)} s`);
+const latency = (ms) => (ms == null ? "–" : !ms ? "< 1 ms" : ms < 999.5 ? `${short(ms)} ms` : `${short(ms / 1000)} s`);
 const withAge = (text, ms) => (ms < FRESH_MS ? text : `${text}, as of ${duration(ms)} ago`);
 
 let authorization = null; // kept only in this page's memory
@@ -214,8 +214,8 @@ function showTiles(overview) {
   const tiles = [
     ["Leader", status.leader ?? "none", `term ${whole(status.term)}`],
     ["Voters that count", `${voters_counting} of ${voters}`, tolerance],
-    ["Requests per second", short(requests), plural(clients, "client")],
-    ["Write latency", latency(last.write_p99_ms), "99th percentile"],
+    ["Requests per second", short(requests), `this node, ${plural(clients, "client")}`],
+    ["Write latency", latency(last.write_p99_ms), "this node, p99"],
     ["State and log", disk ? bytes(disk.store_bytes + log_bytes) : "–", free],
     ["Keys", whole(keys), ...age, share],
   ];
@@ -251,22 +251,38 @@ function periodsOf(changes, now) {
   return periods;
 }
 
-function showElections(status, span, periods) {
+/**
+ * Return each term in which the node has known a leader, with the time without a leader before it.
+ * Finding the same leader again is no election. Nor has the node seen its first leader elected, unless it won itself.
+ */
+function termsOf(periods, node) {
+  const terms = [];
+  for (const [at, period] of periods.entries()) {
+    const [last, before] = [terms.at(-1), periods[at - 1]];
+    if (!period.leader) continue;
+    if (last?.term === period.term) last.to = period.to;
+    else {
+      const elected = Boolean(last) || period.leader === node;
+      terms.push({ ...period, elected, gap: elected && before && !before.leader ? before.to - before.from : null });
+    }
+  }
+  return terms;
+}
+
+function showElections(status, span, periods, terms) {
   const bars = periods.map(({ from, to, term, leader }) =>
     leader
       ? { from, to, label: `${leader}, term ${term}`, color: colorOf(status, leader) }
       : { from, to, label: "no leader", color: "bad" },
   );
   drawTimeline(byId("timeline"), span, bars);
-  const rows = periods.flatMap((period, at) => {
-    if (!period.leader) return [];
-    const before = periods[at - 1];
-    const gap = before && !before.leader ? duration(before.to - before.from) : "–";
-    const day = span.to - period.from > 12 * 3600e3 ? `${new Date(period.from).toLocaleDateString("en-CA")} ` : "";
-    const led = duration(period.to - period.from) + (at === periods.length - 1 ? " so far" : "");
-    return [[day + clock(period.from), memberLabel(status, period.leader), whole(period.term), gap, led]];
+  const rows = terms.map(({ from, to, term, leader, elected, gap }) => {
+    const day = span.to - from > 12 * 3600e3 ? `${new Date(from).toLocaleDateString("en-CA")} ` : "";
+    const since = `${elected ? "" : "before "}${day}${clock(from)}`;
+    const led = `${elected ? "" : "over "}${duration(to - from)}${to === span.to ? " so far" : ""}`;
+    return [since, memberLabel(status, leader), whole(term), gap === null ? "–" : duration(gap), led];
   });
-  const columns = { Since: "", Leader: "", Term: "number", "Election took": "number", "Led for": "number" };
+  const columns = { Since: "", Leader: "", Term: "number", "Leaderless before": "number", "Led for": "number" };
   fillTable("elections", columns, rows.reverse(), "This node has not seen a leader yet.");
 }
 
@@ -309,7 +325,8 @@ function show(overview, named) {
   const samples = overview.samples.map(timed);
   const periods = periodsOf(overview.role_changes.map(timed), now);
   const span = { from: now - Math.min(Math.max(now - (samples[0]?.time ?? now), MIN_SPAN_MS), MAX_SPAN_MS), to: now };
-  const elections = periods.filter((period) => period.leader).map((period) => period.from);
+  const terms = termsOf(periods, overview.node);
+  const elections = terms.filter((term) => term.elected).map((term) => term.from);
   Object.assign(document.querySelector("main"), { hidden: false, className: "" });
   document.title = `${status.cluster} · ${overview.node} · raftkv`;
   byId("cluster").textContent = status.cluster;
@@ -322,7 +339,7 @@ function show(overview, named) {
   showMembers(overview);
   drawChart(byId("throughput"), span, samples, THROUGHPUT, elections);
   drawChart(byId("latency"), span, samples, LATENCY, elections, latency);
-  showElections(status, span, periods);
+  showElections(status, span, periods, terms);
   showCoordination(overview, named);
   fitTables();
 }
