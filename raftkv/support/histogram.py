@@ -31,25 +31,3 @@ class Histogram:
         """Count a duration `times` times."""
         self.counts[bisect_left(self.bounds, seconds)] += times
         self.seconds += seconds * times
-
-    def copy(self) -> Histogram:
-        """Return a histogram with the observations so far."""
-        return self.since(Histogram(self.bounds))
-
-    def since(self, earlier: Histogram) -> Histogram:
-        """Return the observations that were added after the copy `earlier` was made."""
-        added = Histogram(self.bounds)
-        added.counts = [now - before for now, before in zip(self.counts, earlier.counts, strict=True)]
-        added.seconds = self.seconds - earlier.seconds
-        return added
-
-    def quantile(self, fraction: float) -> float | None:
-        """Estimate a quantile in seconds as PromQL's `histogram_quantile` does. Return None without observations."""
-        rank, lower = fraction * sum(self.counts), 0.0
-        if not rank:
-            return None
-        for upper, count in zip(self.bounds, self.counts, strict=False):
-            if rank <= count:
-                return lower + (upper - lower) * rank / count
-            rank, lower = rank - count, upper
-        return lower

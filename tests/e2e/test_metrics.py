@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import json
+import random
 import ssl
 import subprocess
 import time
@@ -10,6 +11,7 @@ import urllib.error
 import urllib.request
 
 import pytest
+import redis
 from msgspec import structs
 
 import raftkv
@@ -68,6 +70,67 @@ def test_the_metrics_follow_requests_and_failures(cluster):
     assert slept["duration"] >= 29_000
     assert abs(slept["start_time"] - time.time()) < 600
     assert json.loads(get(cluster.nodes.spec(leader), "/overview")[1])["lags"][follower] >= 20
+
+
+def counts_of_a_transaction(cluster, name):
+    """Send 50 SETs in a transaction on a new redis-py connection. Return its error, and what the node has counted."""
+
+    def samples():
+        overview = json.loads(get(cluster.nodes.spec(name), "/overview")[1])
+        return overview["now_ms"], overview["samples"]
+
+    def samples_until_next():
+        now_ms = samples()[0]
+        return cluster.wait("a sample", lambda: (found := samples()[1]) and found[-1]["at_ms"] > now_ms and found)
+
+    began_ms, before, error = samples_until_next()[-1]["at_ms"], scrape(cluster, name), None
+    with cluster.redis(name, protocol=3) as client:
+        pipeline = client.pipeline()
+        for number in range(50):
+            pipeline.set(f"key{number}", number)
+        try:
+            pipeline.execute()
+        except redis.RedisError as raised:
+            error = str(raised)
+    drawn = [sample for sample in samples_until_next() if sample["at_ms"] > began_ms]
+    added = {metric: value - before.get(metric, 0) for metric, value in scrape(cluster, name).items()}
+    return error, {
+        "sets": added.get('raftkv_requests_total{command="set"}', 0),
+        "timed writes": added['raftkv_request_duration_seconds_count{kind="write"}'],
+        "errors": sum(value for metric, value in added.items() if metric.startswith("raftkv_request_errors_total")),
+        "drawn": {rate for rate in ("writes_per_s", "errors_per_s") if any(sample[rate] for sample in drawn)},
+    }
+
+
+ONE_REFUSAL = {"sets": 0, "timed writes": 1, "errors": 1, "drawn": {"errors_per_s"}}
+
+
+@pytest.mark.long
+def test_a_transaction_without_a_quorum_counts_as_one_error_and_no_write(make_cluster):
+    cluster = make_cluster(3, ("--request-timeout-ms", "1500"))
+    cluster.wait_for_leader()
+    survivor = cluster.followers()[0]
+    cluster.wait("a write", lambda: cluster.redis(survivor).incr("first"))
+    applied = {"sets": 50, "timed writes": 50, "errors": 0, "drawn": {"writes_per_s"}}
+    assert counts_of_a_transaction(cluster, survivor) == (None, applied)
+    cluster.kill(*(name for name in cluster.names if name != survivor))
+    error, counts = counts_of_a_transaction(cluster, survivor)
+    assert (bool(error), counts) == (True, ONE_REFUSAL)
+
+
+@pytest.mark.long
+def test_a_transaction_at_the_quota_counts_as_one_error_and_no_write(make_cluster):
+    cluster = make_cluster(1, ("--quota-bytes", "5000000", "--request-timeout-ms", "1500"))
+    client = cluster.redis(cluster.wait_for_leader())
+
+    def fill():
+        for number in range(200):  # the quota may be exceeded by 64 MiB until a compaction ends
+            client.append(f"filler{number}", random.Random(number).randbytes(1_000_000))
+
+    with pytest.raises(redis.RedisError, match="quota"):
+        fill()
+    error, counts = counts_of_a_transaction(cluster, "n1")
+    assert ("quota" in error, counts) == (True, ONE_REFUSAL)
 
 
 @pytest.mark.long

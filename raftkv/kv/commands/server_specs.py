@@ -244,7 +244,7 @@ SPECS: Final = (
         tips=(*NONDETERMINISTIC, "request_policy:all_shards", "response_policy:special"),
         differs="Reports this node's view. In `commandstats`, `usec` is the time that clients waited for the reply, "
         "at millisecond resolution, including time spent on other nodes and on earlier commands of the "
-        "connection; a command in a transaction is counted when it is queued. The key count in `keyspace` is "
+        "connection; a command in a transaction gets the time of its EXEC. The key count in `keyspace` is "
         "cached for at most 20 times as long as counting takes, plus a few milliseconds; a count that takes "
         "more than 0.1 s appears in the next reply.",
         categories="dangerous",

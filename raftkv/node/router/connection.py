@@ -412,6 +412,11 @@ class Connection:
         return self._base + len(self._sizes)
 
     @property
+    def first_undelivered(self) -> int:
+        """The ticket of the oldest request whose reply `deliverable` has not returned."""
+        return self._base
+
+    @property
     def first_unanswered(self) -> int:
         """The ticket of the oldest dispatched request without a reply. There must be one."""
         return self._base + self._slots.index(_PENDING)
@@ -556,9 +561,9 @@ class Connection:
         del self._sizes[:count]
         self.in_flight -= count
         self.in_flight_bytes -= size
-        return self._mute(slots) if self.muted else slots, size
+        return slots, size
 
-    def _mute(self, replies: list[Reply]) -> list[Reply]:
+    def mute(self, replies: list[Reply]) -> list[Reply]:
         """Replace the suppressed replies with `MUTED`. Pub/sub messages are never suppressed, as in Redis."""
         unwanted = len(replies) if self.muted < 0 else min(self.muted, len(replies))
         if self.muted > 0:

@@ -4,11 +4,14 @@ A command is counted when its reply is delivered. Redis reports a command's exec
 several nodes, batched with others, so the time reported is the client's wait: from the request's arrival to the
 delivery of its reply, including replication and earlier requests on the connection.
 
+As in Redis, a command in a transaction is counted only if EXEC has run it. It then gets the wait of that EXEC, which
+is itself no write. So a transaction that is refused, discarded or aborted by its watches adds no successful write.
+
 Counting a request takes one table lookup and a few additions. Unknown command names take no memory. Waits are
 tallied by their length in milliseconds, and `tick` moves the tallies to the histograms.
 """
 
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
@@ -18,13 +21,21 @@ from msgspec import Struct
 
 from raftkv.kv.command import Kind, Spec, Subcommand
 from raftkv.kv.commands.table import SPECS, find_spec, find_subcommand
-from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.replies import NO_ARRAY, Failure, Reply
+from raftkv.node.router.replicated.ack_levels import UNDER_REPLICATED
 from raftkv.node.router.slow_log import SlowLog
+from raftkv.node.router.transaction_state import QUEUED, ClientTransaction
 from raftkv.support.histogram import MILLISECOND_BOUNDS, Histogram
 
 _WRAPPER: Final = "raftkv.once"
 _WRAPPED: Final = 4
 """The position of the wrapped command in a RAFTKV.ONCE request, which is counted under that command's name."""
+
+_TRANSACTIONS: Final = frozenset(("exec", "raftkv.exec", "raftkv.import"))
+"""The commands that reply nil, and write nothing, if a watched key has changed."""
+
+_PROBE: Final = "client|maint_notifications"
+"""Healthy clients ask each new connection for this feature of Redis Enterprise, and expect an error from other servers."""
 
 _NOT_EXECUTED: Final = frozenset(("CLUSTERDOWN", "CROSSSLOT", "MOVED", "OVERLOADED"))
 """The definite errors: the command was not executed."""
@@ -55,6 +66,11 @@ class Client(Protocol):
     address: str
     name: bytes
     arrivals: deque[Arrival]
+    transaction: ClientTransaction
+
+    @property
+    def first_undelivered(self) -> int:
+        """The ticket of the request after those whose replies are being counted."""
 
 
 class CommandCounters:
@@ -63,12 +79,14 @@ class CommandCounters:
     Args:
         kind: one of `KINDS`.
         waits: the tally that it shares with all commands of its kind.
+        commits: whether it is one of `_TRANSACTIONS`.
     """
 
-    __slots__ = ("before_reset", "blocks", "calls", "failed", "kind", "rejected", "waited_ms", "waits")
+    __slots__ = ("before_reset", "blocks", "calls", "commits", "failed", "kind", "rejected", "waited_ms", "waits")
 
-    def __init__(self, kind: str, waits: defaultdict[int, int]) -> None:
+    def __init__(self, kind: str, waits: defaultdict[int, int], *, commits: bool = False) -> None:
         self.kind = kind
+        self.commits = commits
         self.waits = waits
         self.blocks = kind == "blocking"
         self.calls = self.failed = self.rejected = self.waited_ms = self.before_reset = 0
@@ -108,17 +126,20 @@ class Arrival(Struct, gc=False):
 
 
 class CommandStatistics:
-    """The counters of a node. `processed` counts all replies and `errors` errors by code; neither is ever reset."""
+    """The counters of a node. `processed` counts all commands and `errors` errors by code; neither is ever reset."""
 
     def __init__(self) -> None:
         self.processed = 0
         self.errors: dict[str, int] = {}
         self.errors_by_kind = dict.fromkeys(KINDS, 0)
         self.slow_log = SlowLog()
+        self.recent_waits: dict[str, Counter[int]] = {}
+        """For each kind that a reader has put here, how often each wait has occurred since. `tick` adds to them."""
         self._waits: dict[str, defaultdict[int, int]] = {kind: defaultdict(int) for kind in KINDS}
         self._latencies = {kind: Histogram(MILLISECOND_BOUNDS) for kind in KINDS}
         self._counters: dict[str, CommandCounters] = {}
         self._unknown = CommandCounters("other", self._waits["other"])
+        self._probe = CommandCounters("other", self._waits["other"])
         self._by_spelling: dict[bytes, CommandCounters] = {}
         for name, spec in SPECS.items():
             if not spec.subcommands and name != _WRAPPER:
@@ -136,7 +157,7 @@ class CommandStatistics:
             kind = "write"
         else:
             kind = "other" if spec.kind is Kind.CONNECTION else spec.kind.value
-        counters = self._counters[name] = CommandCounters(kind, self._waits[kind])
+        counters = self._counters[name] = CommandCounters(kind, self._waits[kind], commits=name in _TRANSACTIONS)
         return counters
 
     def arrived(self, arrivals: deque[Arrival], requests: Sequence[Sequence[bytes]], now_ms: int) -> None:
@@ -169,7 +190,8 @@ class CommandStatistics:
         if spec.subcommands and len(request) > place + 1:
             inside = find_subcommand(spec, request[place + 1])
             if inside is None:
-                return self._unknown
+                is_probe = name == "client" and request[place + 1].lower() == b"maint_notifications"
+                return self._probe if is_probe else self._unknown
             name = f"{name}|{inside.name}"
         return self._counters.get(name) or self._add(name, spec, inside)
 
@@ -183,7 +205,7 @@ class CommandStatistics:
             return
         self.processed += total
         start = started_ms = 0
-        log = self.slow_log
+        log, transaction = self.slow_log, client.transaction
         while arrivals and start < total:
             first = arrivals[0]
             counters, waited_ms, left = first.counters, now_ms - first.arrived_ms, first.count
@@ -193,13 +215,23 @@ class CommandStatistics:
             else:
                 first.count = end - total
                 end = total
-            count = end - start
+            count, queued = end - start, 0
+            if transaction.uncounted:
+                queued = sum(reply is QUEUED for reply in replies[start:end])
+                transaction.uncounted -= queued
+                self.processed -= queued
+                count -= queued
             counters.calls += count
             counters.waited_ms += count * waited_ms
             counters.waits[waited_ms] += count
             started_ms = now_ms if counters.blocks else max(started_ms, first.started_ms, first.arrived_ms)
             # An unknown command may be a misspelled one with a password.
-            if now_ms - started_ms >= log.threshold_ms and first.requests and counters is not self._unknown:
+            if (
+                now_ms - started_ms >= log.threshold_ms
+                and first.requests
+                and not queued
+                and counters is not self._unknown
+            ):
                 stop = len(first.requests) - left + count
                 log.recorded += count
                 for request in first.requests[stop - min(count, log.length) : stop]:
@@ -207,20 +239,45 @@ class CommandStatistics:
             for reply in replies[start:end]:
                 if type(reply) is Failure:
                     self._failed(counters, reply, waited_ms)
+            if counters.commits:
+                for ticket, reply in enumerate(replies[start:end], client.first_undelivered - total + start):
+                    self._transaction_ended(counters, reply, transaction.executing.pop(ticket, None), waited_ms)
             start = end
         if arrivals:
             arrivals[0].started_ms = now_ms
 
     def answered_one(self, counters: CommandCounters, reply: Reply, waited_ms: int) -> None:
-        """Count one reply from the fast path, which feeds the slow log itself."""
+        """Count one reply from the fast path, which feeds the slow log itself, or from within the reply to EXEC."""
         self.processed += 1
         counters.calls += 1
         counters.waited_ms += waited_ms
         counters.waits[waited_ms] += 1
         if type(reply) is Failure:
             self._failed(counters, reply, waited_ms)
+        elif reply is NO_ARRAY and counters.commits:
+            self._count_as_other(counters, waited_ms)
+
+    def _transaction_ended(
+        self, counters: CommandCounters, reply: Reply, members: Sequence[CommandCounters] | None, waited_ms: int
+    ) -> None:
+        """Count the `members` of an EXEC if they have run. RAFTKV.EXEC has None, and stays one write unless it was aborted."""
+        if members is not None and isinstance(reply, list):
+            for member, its_reply in zip(members, reply, strict=False):
+                self.answered_one(member, its_reply, waited_ms)
+            self._count_as_other(counters, waited_ms)
+        elif members is not None and isinstance(reply, Failure) and reply.code == UNDER_REPLICATED:
+            for member in members:
+                self.answered_one(member, None, waited_ms)
+        elif reply is NO_ARRAY:
+            self._count_as_other(counters, waited_ms)
+
+    def _count_as_other(self, counters: CommandCounters, waited_ms: int) -> None:
+        counters.waits[waited_ms] -= 1
+        self._waits["other"][waited_ms] += 1
 
     def _failed(self, counters: CommandCounters, failure: Failure, waited_ms: int) -> None:
+        if counters is self._probe:
+            return
         errors, code = self.errors, failure.code
         if code not in errors and len(errors) >= MAX_ERROR_CODES and code not in NODE_ERROR_CODES:
             code = "ERR"
@@ -246,6 +303,8 @@ class CommandStatistics:
         for kind, waits in self._waits.items():
             for waited_ms, count in waits.items():
                 self._latencies[kind].observe(waited_ms / 1000, count)
+            if waits and kind in self.recent_waits:
+                self.recent_waits[kind].update(waits)
             waits.clear()
 
     def latencies(self) -> dict[str, Histogram]:
@@ -254,8 +313,8 @@ class CommandStatistics:
         return self._latencies
 
     def totals(self) -> dict[str, int]:
-        """Return the number of replies for each command that has had any. Unknown commands count as "unknown"."""
-        named = {**self._counters, "unknown": self._unknown}
+        """Return the number of calls and rejections of each command that has had any. Unknown commands count as "unknown"."""
+        named = {**self._counters, _PROBE: self._probe, "unknown": self._unknown}
         return {name: total for name, counters in sorted(named.items()) if (total := counters.total)}
 
     def reset(self) -> None:

@@ -1,11 +1,16 @@
 """A connection's watched keys and the commands queued after MULTI. frontend/transactions.py acts on this state."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from raftkv.kv.command import ConnectionCommand, Read, Write
 from raftkv.kv.replies import Failure, Simple
 from raftkv.node.router.overload.limits import ARGUMENT_BYTES
+
+if TYPE_CHECKING:
+    from raftkv.node.router.stats import CommandCounters
+
+QUEUED: Final = Simple("QUEUED")
 
 ITEM_BYTES: Final = 16
 """The most that a queued command or a watched key takes in a log entry beyond its arguments."""
@@ -46,14 +51,17 @@ class ClientTransaction:
         "_watched_bytes",
         "aborted",
         "active_ms",
+        "counters",
         "database",
         "epoch",
+        "executing",
         "held_bytes",
         "items",
         "reads",
         "sets",
         "size",
         "slots",
+        "uncounted",
         "watch_lost",
         "watched",
         "watched_size",
@@ -69,6 +77,12 @@ class ClientTransaction:
         """When that last changed, or the client was last seen to wait for the node."""
         self.items: list[Item] | None = None
         """None outside MULTI."""
+        self.counters: list[CommandCounters] = []
+        """The statistics of each of `items`."""
+        self.executing: dict[int, list[CommandCounters]] = {}
+        """The `counters` of each EXEC whose reply has not been delivered, by its ticket."""
+        self.uncounted = 0
+        """The number of `QUEUED` replies that have not been delivered. The statistics must skip them."""
         self.reads: dict[int, Sequence[bytes]] = {}
         """The requests of the reads among them, by position."""
         self.sets = 0
@@ -171,5 +185,6 @@ class ClientTransaction:
             self._totals.commands -= len(self.items)
             self._charge(self.watched_size - self.size, self._watched_bytes - self.held_bytes)
             self.items = []
+            self.counters = []
             self.reads = {}
             self.sets = 0

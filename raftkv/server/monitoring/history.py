@@ -1,12 +1,11 @@
 """`History`: the last five minutes of a node's throughput and latency, so that the live page opens with a past."""
 
-from collections import deque
+from collections import Counter, deque
 from typing import Final
 
 from msgspec import Struct
 
-from raftkv.node.router.stats import CommandStatistics
-from raftkv.support.histogram import Histogram
+from raftkv.node.router.stats import KINDS, CommandStatistics
 
 INTERVAL_MS: Final = 1_000
 SAMPLES: Final = 300
@@ -15,7 +14,8 @@ SAMPLES: Final = 300
 class Sample(Struct, frozen=True, omit_defaults=True):
     """One interval, which ended at the monotonic time `at_ms`. Latencies are None if nothing was observed.
 
-    Each reply counts in one rate, so a read or write that got an error counts only as an error. The latencies cover all.
+    Each reply counts in one rate, so a read or write that got an error counts only as an error. The latencies cover all,
+    and each is a duration that has occurred.
     """
 
     at_ms: int
@@ -29,33 +29,42 @@ class Sample(Struct, frozen=True, omit_defaults=True):
 
 
 class History:
-    """Takes a sample of `statistics` and `fsyncs` at each call of `sample`."""
+    """Takes a sample of `statistics` and of its own `fsyncs` at each call of `sample`."""
 
-    def __init__(self, statistics: CommandStatistics, fsyncs: Histogram, now_ms: int) -> None:
+    def __init__(self, statistics: CommandStatistics, now_ms: int) -> None:
         self._statistics = statistics
-        self._fsyncs = fsyncs
+        self.fsyncs: deque[float] = deque()
+        """The durations in seconds since the last sample. Another thread appends them."""
         self.samples: deque[Sample] = deque(maxlen=SAMPLES)
-        self._last = (now_ms, *self._read())
+        self._last = now_ms, statistics.errors_by_kind.copy()
+        self._take_waits()
 
-    def _read(self) -> tuple[dict[str, int], dict[str, Histogram]]:
-        histograms = {**self._statistics.latencies(), "fsync": self._fsyncs}
-        return self._statistics.errors_by_kind.copy(), {name: each.copy() for name, each in histograms.items()}
+    def _take_waits(self) -> dict[str, Counter[int]]:
+        self._statistics.tick()
+        waits, self._statistics.recent_waits = self._statistics.recent_waits, {kind: Counter() for kind in KINDS}
+        return waits
 
     def sample(self, now_ms: int) -> None:
         """Record what has happened since the previous call."""
-        last_ms, last_errors, last = self._last
-        errors, current = self._read()
-        self._last = now_ms, errors, current
-        added = {name: each.since(last[name]) for name, each in current.items()}
+        last_ms, last_errors = self._last
+        waits, errors = self._take_waits(), self._statistics.errors_by_kind.copy()
+        self._last = now_ms, errors
+        fsyncs = Counter(round(1000 * self.fsyncs.popleft(), 2) for _ in range(len(self.fsyncs)))
         failed = {kind: count - last_errors[kind] for kind, count in errors.items()}
         seconds = max(now_ms - last_ms, 1) / 1000
 
         def rate(*kinds: str) -> float:
-            return round(sum(sum(added[kind].counts) - failed[kind] for kind in kinds) / seconds, 1)
-
-        def p99_ms(name: str) -> float | None:
-            quantile = added[name].quantile(0.99)
-            return None if quantile is None else round(1000 * quantile, 2)
+            return round(sum(waits[kind].total() - failed[kind] for kind in kinds) / seconds, 1)
 
         rates = rate("read"), rate("write"), rate("blocking", "other"), round(sum(failed.values()) / seconds, 1)
-        self.samples.append(Sample(now_ms, *rates, p99_ms("read"), p99_ms("write"), p99_ms("fsync")))
+        self.samples.append(Sample(now_ms, *rates, _p99(waits["read"]), _p99(waits["write"]), _p99(fsyncs)))
+
+
+def _p99[Duration: float](counts: Counter[Duration]) -> float | None:
+    """Return the shortest of the counted durations that at most 1% exceed, or None if there is none."""
+    longer = counts.total() // 100
+    for duration in sorted(counts, reverse=True):
+        longer -= counts[duration]
+        if longer < 0:
+            return duration
+    return None

@@ -38,7 +38,12 @@ def node_metrics(io: NodeIo, started_s: float) -> Iterator[Metric]:
 
 def _clients(io: NodeIo) -> Iterator[Metric]:
     statistics, counts, clients = io.node.router.statistics, io.node.router.counts(), io.clients
-    yield counter("raftkv_requests_total", "Requests answered, including errors", statistics.totals(), "command")
+    yield counter(
+        "raftkv_requests_total",
+        "Requests answered, including errors; a queued command counts only if EXEC runs it",
+        statistics.totals(),
+        "command",
+    )
     errors = dict.fromkeys(NODE_ERROR_CODES, 0) | statistics.errors  # increase() misses a series' first sample
     yield counter("raftkv_request_errors_total", "Error replies", errors, "code")
     yield histogram(
@@ -70,7 +75,7 @@ def _replication(io: NodeIo) -> Iterator[Metric]:
     yield histogram("raftkv_apply_duration_seconds", "Time to apply an entry to the state", statistics.apply)
     yield counter("raftkv_elections_total", "Elections in which this node was a candidate", statistics.elections)
     yield counter(
-        "raftkv_leader_changes_total", "Terms in which this node has known a leader", statistics.leader_changes
+        "raftkv_leader_changes_total", "New terms in which this node has known a leader", statistics.leader_changes
     )
     raft = io.node.replica.raft
     yield gauge(

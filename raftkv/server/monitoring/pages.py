@@ -35,7 +35,8 @@ class NodePages:
         self._io = io
         self._started_s = time.time()
         self._inventory = Inventory(io.node.replica, io.state, runtime, io.data_dir)
-        self._history = history.History(io.node.router.statistics, io.wal_writer.fsyncs, monotonic_ms())
+        self._history = history.History(io.node.router.statistics, monotonic_ms())
+        io.wal_writer.recent_fsyncs = self._history.fsyncs
         self._members = Members(io.node.health, settings.tuning.heartbeat_ticks * TICK_MS)
         runtime.repeat(history.INTERVAL_MS, "live page", self._sample)
 

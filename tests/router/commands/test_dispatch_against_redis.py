@@ -229,8 +229,14 @@ def test_commands_are_counted_as_by_redis(alone: RedisServer) -> None:
         "CONFIG SET nosuch 1",
     ]
     asked += ["SELECT x", "EXEC", "CONFIG", "CLIENT KILL ID x"]
+    asked += ["MULTI", "SET a 1", "DISCARD", "MULTI", "SET a 1", "SET a", "SET a 2", "EXEC"]
+    asked += ["MULTI", "SET a 1", "LPUSH a 1", "GET a", "PING", "EXEC"]
+    asked += ["WATCH a", "DEL a", "MULTI", "INCR a", "EXEC"]
     for line in asked:
         made.do(line)
+        while len(made.replica.log) > made.replica.applied_index or made.replica.contexts:
+            made.commit()
+            made.confirm()
         alone.ask(line.encode().split())
     (got,) = made.do("INFO commandstats")
     ours, theirs = (

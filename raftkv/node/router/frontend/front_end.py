@@ -308,6 +308,8 @@ class FrontEnd:
         replies, size = connection.deliverable()
         self.overload.release(len(replies), size)
         self.statistics.answered(connection, replies, now_ms)
+        if connection.muted:
+            replies = connection.mute(replies)
         if connection.has_xinfo:
             add_active_times(replies)
             connection.has_xinfo = connection.in_flight > 0 or connection.transaction.items is not None

@@ -83,6 +83,7 @@ class LocalDispatcher:
             reply_budget,
             draw,
             self._report,
+            context.statistics,
         )
 
     def answer(self, connection: Connection, command: ConnectionCommand, now_ms: int, *, short_only: bool) -> bool:

@@ -37,9 +37,11 @@ from raftkv.node.router.overload.loop_budget import LoopBudget
 from raftkv.node.router.overload.reply_budget import ReplyBudget
 from raftkv.node.router.pubsub.feature import PUBLISHING
 from raftkv.node.router.replicated.encoded_size import OVERHEAD_BYTES
+from raftkv.node.router.stats import CommandStatistics
 from raftkv.node.router.transaction_state import (
     ITEM_BYTES,
     OTHER_SETS,
+    QUEUED,
     WATCH_BYTES,
     ClientTransaction,
     Item,
@@ -49,7 +51,6 @@ from raftkv.node.router.transaction_state import (
 NAMES: Final = frozenset(("discard", "exec", "multi", "unwatch", "watch"))
 """The commands that this module handles."""
 
-QUEUED: Final = Simple("QUEUED")
 ABORTED: Final = Failure("EXECABORT", "Transaction discarded because of previous errors.")
 UNWATCHED: Final = Failure("EXECABORT", "Transaction discarded because a WATCH before it was refused.")
 NOT_INSIDE: Final = Failure("ERR", "Command not allowed inside a transaction")
@@ -77,6 +78,7 @@ class Transactions:
         reply_budget: limits their replies.
         draw: returns a 63-bit random number, for commands that need one.
         report: logs an unexpected exception.
+        statistics: has the counters of the queued commands.
     """
 
     def __init__(
@@ -91,6 +93,7 @@ class Transactions:
         reply_budget: ReplyBudget,
         draw: Callable[[], int],
         report: Callable[[Exception], None],
+        statistics: CommandStatistics,
     ) -> None:
         self.quota = quota
         self._settings = settings
@@ -103,6 +106,7 @@ class Transactions:
         self._exec_reply = partial(ExecReply, execute=self._execute, budget=budget, reply_budget=reply_budget)
         self._draw = draw
         self._report = report
+        self._statistics = statistics
         limit = settings.max_entry_bytes
         self._too_large = Failure(
             "ERR", f"the transaction has more than {limit} bytes (max_entry_bytes); it was not executed"
@@ -218,6 +222,8 @@ class Transactions:
             if spec.group == "scripting" and isinstance(item, Write):  # now, so that EXEC need not rewrite them all
                 item = cast("Item", for_user(item, connection.user or DEFAULT))
             transaction.queue(item, args, size, logged=spec.kind is not _CONNECTION)
+            transaction.counters.append(self._statistics.counters_for(args))
+        transaction.uncounted += 1
         return QUEUED
 
     def _forbidden_in_multi(self, spec: Spec, args: Sequence[bytes]) -> bool:
@@ -250,6 +256,7 @@ class Transactions:
     def _exec(self, connection: Connection, deadline_ms: int) -> None:
         transaction = connection.transaction
         items, selected = transaction.items or [], transaction.database
+        transaction.executing[connection.next_ticket] = transaction.counters if items else []
         if transaction.watch_lost:
             # Nil makes a client retry, but one that watches no key does not expect it.
             answer = NO_ARRAY if transaction.watched else UNWATCHED
