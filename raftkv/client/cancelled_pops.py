@@ -48,7 +48,7 @@ async def pop(
     except Unavailable:
         if (block_end := client._pool.block_end) is not None:
             await block_end.wait()
-            await asyncio.sleep(0)  # if the block's task has returned, `asyncio.run` stops the loop in this iteration
+            await asyncio.tasks.sleep(0)  # if the block's task has returned, `asyncio.run` now stops the loop
         raise
 
 
