@@ -1,14 +1,14 @@
 """`OutputQueue`: the encoded output that one client has yet to be sent. `SharedPieces`: what several queues hold at once.
 
 A transport keeps the whole of a buffer until its last byte is sent, TLS copies it, and neither says how much memory that
-takes. So output waits here, where it can be measured and shared, and a transport gets one slice at a time.
+takes. So output waits here, where it can be measured and shared, and a transport gets more only once it is empty.
 """
 
 from collections import deque
 from typing import Final
 
 SLICE_BYTES: Final = 256 << 10
-"""The most that a transport is given in one write."""
+"""The most that is copied for one write: by joining short pieces, or by TLS."""
 
 _REFERENCE_BYTES: Final = 16
 """The memory that a piece takes in each queue that holds it."""
@@ -47,13 +47,15 @@ class SharedPieces:
 class OutputQueue:
     """The pieces of one client's output, in order. It removes each from `shared` when it lets go of it."""
 
-    __slots__ = ("_offset", "_pieces", "_shared", "_taken", "held_bytes", "waiting_bytes")
+    __slots__ = ("_offset", "_pieces", "_shared", "_taken", "held_bytes", "splits_pieces", "waiting_bytes")
 
     def __init__(self, shared: SharedPieces) -> None:
         self._shared = shared
         self._pieces: deque[bytes] = deque()
         self._offset = 0  # how much of the first piece has been taken
         self._taken: list[bytes] = []  # the pieces that the transport may still refer to
+        self.splits_pieces = False
+        """Whether the transport copies what it is given, so that a long piece must be taken in slices."""
         self.waiting_bytes = 0
         """What has not been taken."""
         self.held_bytes = 0
@@ -67,7 +69,7 @@ class OutputQueue:
             self.held_bytes += size
 
     def take(self) -> bytes | memoryview:
-        """Return the next slice: short pieces joined, or a part of a long one without a copy."""
+        """Return what to write next: short pieces joined, or without a copy a long one or a slice of it."""
         pieces = self._pieces
         if self.waiting_bytes <= SLICE_BYTES and not self._offset:
             data = b"".join(pieces)
@@ -76,7 +78,7 @@ class OutputQueue:
             self.waiting_bytes = 0
             return data
         parts: list[memoryview] = []
-        room = SLICE_BYTES
+        room = size = SLICE_BYTES if self.splits_pieces else max(SLICE_BYTES, len(pieces[0]))
         while pieces and room:
             if parts and len(pieces[0]) > room:
                 break
@@ -86,7 +88,7 @@ class OutputQueue:
             if self._offset == len(pieces[0]):
                 self._offset = 0
                 self._taken.append(pieces.popleft())
-        self.waiting_bytes -= SLICE_BYTES - room
+        self.waiting_bytes -= size - room
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def sent(self) -> None:

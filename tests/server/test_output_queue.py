@@ -1,4 +1,4 @@
-"""Output is charged for the memory that it takes, and a transport gets it a slice at a time."""
+"""Output is charged for the memory that it takes, and a transport gets it only as the client reads."""
 
 import asyncio
 import functools
@@ -47,8 +47,10 @@ async def read_everything(wire):
 
 
 @pytest.mark.parametrize("sizes", [[1, 0, 2], [SLICE_BYTES, 1], [5, 3 * SLICE_BYTES + 1, 5], [SLICE_BYTES // 3] * 7])
-def test_slices_are_bounded_and_add_up_to_the_pieces(sizes):
+@pytest.mark.parametrize("is_tls", [False, True])
+def test_copies_are_bounded_and_the_writes_add_up_to_the_pieces(sizes, is_tls):
     queue, slices = OutputQueue(SharedPieces()), []
+    queue.splits_pieces = is_tls
     pieces = [bytes([number]) * size for number, size in enumerate(sizes)]
     for piece in pieces:
         queue.append(piece)
@@ -57,7 +59,7 @@ def test_slices_are_bounded_and_add_up_to_the_pieces(sizes):
         assert queue.held_bytes >= queue.waiting_bytes + len(slices[-1])
         queue.sent()
     assert (b"".join(slices), queue.held_bytes) == (b"".join(pieces), 0)
-    assert max(map(len, slices)) <= SLICE_BYTES
+    assert all(not is_tls and each.obj in pieces for each in slices if len(each) > SLICE_BYTES)
 
 
 @pytest.mark.parametrize(
@@ -118,7 +120,7 @@ async def test_beyond_the_reserve_the_subscriber_that_has_stalled_longest_is_dis
     (reader, reader_wire), (stalled, stalled_wire), (last, last_wire) = (attach_narrow(server) for _ in range(3))
     for number, client in enumerate((reader, stalled)):
         server.reply(client.id, [message(bytes([number]) * (RESERVE // 3))], 2, False, 1)
-    reader_wire.read(SLICE_BYTES)
+    reader_wire.read(SLICE_BYTES)  # the header was all that the transport had
     server.flush()
     server.reply(last.id, [message(b"x" * (RESERVE // 3))], 2, False, 1)
     assert (reader_wire.closing, stalled_wire.closing, last_wire.closing) == (False, True, False)
@@ -168,6 +170,7 @@ async def test_messages_among_long_replies_keep_their_place_and_are_counted(sink
 @on_a_loop
 async def test_a_connection_closes_only_after_its_queue_has_been_sent(sink, end):
     client, wire = attach_narrow(sink.server)
+    client.output.splits_pieces = True
     client.data_received(request(b"GET", b"key") + (b"*x\r\n" if end == "protocol error" else b""))
     if end == "half-close":
         client.eof_received()
