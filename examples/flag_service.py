@@ -4,14 +4,13 @@
     curl -X PUT 'localhost:8000/flags/dark-mode?on=true'
     curl -N localhost:8000/events
 
-That runs one instance. For three, give each the same FLAGS_JOIN=flags.internal:7101 and
-FLAGS_SECRET_FILE, and run `raftkv bootstrap` once, as docs/guides/web-service.md shows.
+That runs one instance. For three, set the variables that `make_node` reads, and run
+`raftkv bootstrap` once, as docs/guides/web-service.md shows.
 The service has no login, so keep it on a private network.
 """
 
 import asyncio
 import os
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -45,17 +44,19 @@ class Census:
 
 
 def make_node() -> raftkv.Node:
-    """Describe this instance's node. Only its name and address differ from the rest."""
+    """Describe this instance's node. Only its address differs from the rest."""
     if "FLAGS_JOIN" not in os.environ:
         return raftkv.Node("data")
-    name = socket.gethostname()
     return raftkv.Node(
         "data",
-        name=name,
-        peer=f"{socket.gethostbyname(name)}:7101",
+        peer="*:7101",
+        advertise_peer=f"{os.environ['FLAGS_IP']}:7101",
         join=os.environ["FLAGS_JOIN"],
         voters=3,
         secret_file=os.environ["FLAGS_SECRET_FILE"],
+        backup_to=os.environ["FLAGS_BACKUP_TO"],
+        backup_log_ms="1s",
+        timeout=3600,  # time for a bootstrap or a restore
     )
 
 
@@ -104,6 +105,12 @@ app = FastAPI(lifespan=lifespan)
 async def ask_to_retry(request: Request, error: Exception) -> JSONResponse:
     """Answer 503. Each write below stores a whole value, so a caller can repeat it."""
     return JSONResponse({"detail": str(error)}, 503, {"Retry-After": "1"})
+
+
+@app.get("/healthz")
+async def check_health() -> JSONResponse:
+    """Pass even without a majority, when this instance may have the only copy."""
+    return JSONResponse({"running": node.running}, 200 if node.running else 503)
 
 
 @app.get("/flags")

@@ -22,7 +22,7 @@ hostname "$name"
 ip link set lo up
 ip address add "$host/24" dev eth0
 ip link set eth0 up
-exec "$@" --host "$host"
+FLAGS_IP="$host" exec "$@" --host "$host"
 """
 UVICORN = [sys.executable, "-m", "uvicorn", "flag_service:app", "--app-dir", EXAMPLE.parent]
 OPTIONS = ["--no-access-log", "--timeout-graceful-shutdown", "1"]
@@ -64,7 +64,9 @@ class Platform:
         self.secret.touch(0o600)
         self.secret.write_text(secrets.token_hex())
         self._directory, self._numbers, self._hosts = directory, itertools.count(1), directory / "hosts"
-        self._environment = os.environ | {"FLAGS_JOIN": JOIN, "FLAGS_SECRET_FILE": str(self.secret), **variables}
+        self.backups = directory / "backups"
+        variables |= {"FLAGS_JOIN": JOIN, "FLAGS_SECRET_FILE": str(self.secret), "FLAGS_BACKUP_TO": str(self.backups)}
+        self._environment = os.environ | variables
         self._hosts.touch()
         self._publish()
         run_program(["mount", "--bind", self._hosts, "/etc/hosts"])

@@ -13,6 +13,7 @@ from tests.waiting import wait_until
 def test_the_service_has_flags_events_a_registry_and_a_scheduled_job(tmp_path, monkeypatch):
     monkeypatch.setenv("FLAGS_CENSUS_CRON", "* * * * * *")
     with serving(tmp_path / "service") as (service, address):
+        assert call(address, "/healthz") == {"running": True}
         call(address, "/flags/dark?on=true", "PUT")
         with send(address, "/events") as response:
             events = events_of(response)
@@ -35,9 +36,9 @@ def test_the_service_has_flags_events_a_registry_and_a_scheduled_job(tmp_path, m
 
 
 def test_the_guide_quotes_the_example():
-    """The guide leaves out docstrings. Its last sections are about other programs."""
+    """The guide leaves out docstrings. Its section on several workers is about other programs."""
     guide = (EXAMPLE.parents[1] / "docs/guides/web-service.md").read_text(encoding="utf-8")
-    about_it, _ = guide.split("## Run several workers")
+    about_it = re.sub(r"(?s)## Run several workers.*?\n## ", "", guide)
     parts = [part for code in re.findall(r"(?ms)^```py\n(.*?)^```$", about_it) for part in code.split("\n\n")]
     source = re.sub(r'(?m)^ +""".*"""\n', "", EXAMPLE.read_text(encoding="utf-8"))
     assert parts
