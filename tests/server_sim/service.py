@@ -19,7 +19,7 @@ from tests.server_sim.world.network import NETWORK
 NAME, VOTERS = "service.test", 3
 JOIN = f"{NAME}:{PEER_PORT}"
 MOVES = ("shake", "replace", "return_empty", "lose_volumes", "move_all", "outage", "hidden_outage", "contact_vanishes")
-MOVES += ("newcomer_stalls", "return_removed")
+MOVES += ("newcomer_stalls", "return_removed", "stop_in_election")
 
 
 def run(fleet, *moves):
@@ -138,6 +138,28 @@ class Service:
         voters = {host.name for host in self._instances()}
         has_passed_on = self._fleet.wait(lambda: set(self._fleet.ledger.configuration.voters) <= voters)
         self._require(has_passed_on, rules.RECOVERS, "an instance that has ended keeps its vote")
+
+    def stop_in_election(self):
+        """A new instance is ready, and the platform stops a follower just as the leader's machine vanishes.
+
+        The third voter is cut off for a while, so the election is long.
+        """
+        fleet = self._fleet
+        self._add()
+        self.reunite()
+        fleet.pause(5)  # the votes of the instances that have ended pass on
+        leader, voters = fleet.wait(fleet.leader), fleet.ledger.configuration.voters
+        followers = [host for host in self._instances() if host.name in voters and host is not leader]
+        stopped, other = self._rng.sample(followers, 2)
+        self._operator.vanish(leader)
+        self._operator.partition(other, *(host for host in self._instances() if host is not other))
+        stopped.process.stop()
+        fleet.pause(self._rng.uniform(0, 10))
+        fleet.heal_network()
+        self._operator.close(stopped)
+        stopped.is_abandoned = True
+        serves = fleet.wait(lambda: (leader := fleet.leader()) and fleet.clients.write(leader))
+        self._require(serves, rules.RECOVERS, "a stopping voter has not handed over its vote")
 
     def return_empty(self):
         """An instance returns under its name, without its data."""
