@@ -78,13 +78,14 @@ class Release:
 def archive_of(name, *paths):
     """The files of a release, or those that `paths` select, as a tar archive."""
     commit = COMMITS[name]
-    command = ["git", "archive", commit, *paths]
     try:
-        return subprocess.run(command, cwd=ROOT, capture_output=True, check=True, timeout=60).stdout
+        subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=True, timeout=60)
     except (OSError, subprocess.CalledProcessError) as error:
         raise HistoryMissing(
             f"commit {commit} is not in this checkout; run `git fetch --unshallow` in a clone"
         ) from error
+    # A path that the release lacks is a mistake, and must not skip a test.
+    return subprocess.check_output(["git", "archive", commit, *paths], cwd=ROOT, timeout=60)
 
 
 def unpack(archive, directory):
