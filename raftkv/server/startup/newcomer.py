@@ -20,7 +20,7 @@ from raftkv.support.polling import wait_for_event
 
 POLL_SECONDS: Final = 0.02
 OUTAGE_SECONDS: Final = 3.0
-"""After the members have reported no leader for this long, they serve no better than the newcomer."""
+"""How long the members must report no leader, or refuse the node, before it opens its ports without the data."""
 
 
 def is_newcomer(identity: Identity, raft: Raft) -> bool:
@@ -36,13 +36,18 @@ async def wait_until(condition: Callable[[], bool], stop: asyncio.Event) -> bool
 
 
 async def wait_for_data(node: NodeAssembly, readiness: Readiness, stop: asyncio.Event) -> bool:
-    """Wait until the node has caught up, or its status is needed to explain an outage. False if `stop` is set first."""
+    """Wait until the node has caught up, or its status must explain why it cannot. False if `stop` is set first.
+
+    Members without a leader serve no better than this node. A refusal counts only without `voters`, where an operator
+    adds each node, and asks it what is wrong.
+    """
     replica, answers, led_s = node.replica, node.join.knows_leader, time.monotonic()
 
     def is_over() -> bool:
         nonlocal led_s
         leader = replica.raft.leader
-        if leader is not None or not answers or any(answers.values()):
+        is_refused = bool(node.join.refusal) and not replica.kept_voters()
+        if leader is not None or not answers or (any(answers.values()) and not is_refused):
             led_s = time.monotonic()
         # A node that awaits `raftkv member replace` has the data, but is not ready.
         health = None if leader is None else node.health.current(leader)
