@@ -1,6 +1,7 @@
 """Long requests wait in their sockets while memory is short, and half-read ones cannot deadlock."""
 
 import asyncio
+import tracemalloc
 
 import pytest
 
@@ -251,5 +252,23 @@ def test_a_stopping_node_answers_paused_and_incomplete_requests():
         await senders.server.finish_input()
         await senders.send()
         assert senders.received == [b"+OK\r\n"] * 3 + [encode_reply(STOPPING, 2)]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("has_unread_replies", [False, True])
+def test_the_input_of_a_lost_connection_is_freed_without_a_garbage_collection(has_unread_replies):
+    async def main() -> None:
+        client, _ = attach(make(Sink()))
+        if has_unread_replies:
+            client.pause_writing()
+        tracemalloc.start()
+        try:
+            client.data_received(request(b"ECHO", bytes(1 << 20))[:-10])
+            before, _ = tracemalloc.get_traced_memory()
+            client.connection_lost(None)
+            assert before - tracemalloc.get_traced_memory()[0] > 1_000_000
+        finally:
+            tracemalloc.stop()
 
     asyncio.run(main())
