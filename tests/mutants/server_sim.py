@@ -112,6 +112,12 @@ def a_count_of_empty_nodes_creates_a_cluster(patch):
     _create_unasked(patch, counted)
 
 
+@plant_in_servers("newcomer-port", "service newcomer_stalls", finds=rules.RECOVERS, pattern="without data")
+def a_newcomer_opens_its_client_port_at_once(patch):
+    """Programs that dial the service's name stop at a node that cannot serve them."""
+    patch.setattr(server, "is_newcomer", lambda identity, raft: False)
+
+
 @plant_in_servers("existing-cluster", "service outage", pattern="after `raftkv bootstrap`")
 def bootstrap_overlooks_the_silent_addresses_of_a_name(patch):
     """Newcomers create a cluster beside members that they cannot reach."""
