@@ -24,6 +24,7 @@ Shared definitions::
     transaction_state.py  a connection's watched keys and queued commands
     write_run.py          consecutive writes of one connection, waiting for their replies
     stats.py              the counters and latencies of INFO and the metrics
+    counters.py           the counters of one command
     slow_log.py           the latest slow requests
 
 docs/internals/request-path.md follows a SET and a GET through them.

@@ -26,9 +26,10 @@ from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.command import Kind
 from raftkv.kv.replies import MUTED, Failure, Pushes, Reply, Simple
 from raftkv.node.router.consistency import LINEARIZABLE, QUORUM, Level
+from raftkv.node.router.counters import CommandCounters
 from raftkv.node.router.ordering import RequestOrder
 from raftkv.node.router.overload.reply_window import ReplyWindow
-from raftkv.node.router.stats import Arrival, CommandCounters
+from raftkv.node.router.stats import Arrival
 from raftkv.node.router.transaction_state import ClientTransaction
 from raftkv.raft.types import Index, Term
 

@@ -22,7 +22,7 @@ from msgspec import Struct
 from raftkv.kv.command import Kind, Spec, Subcommand
 from raftkv.kv.commands.table import SPECS, find_spec, find_subcommand
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
-from raftkv.node.router.replicated.ack_levels import UNDER_REPLICATED
+from raftkv.node.router.counters import CommandCounters
 from raftkv.node.router.slow_log import SlowLog
 from raftkv.node.router.transaction_state import QUEUED, ClientTransaction
 from raftkv.support.histogram import MILLISECOND_BOUNDS, Histogram
@@ -71,43 +71,6 @@ class Client(Protocol):
     @property
     def first_undelivered(self) -> int:
         """The ticket of the request after those whose replies are being counted."""
-
-
-class CommandCounters:
-    """The counters of one command. `calls` includes the `failed` calls, but not the `rejected` ones.
-
-    Args:
-        kind: one of `KINDS`.
-        waits: the tally that it shares with all commands of its kind.
-        commits: whether it is one of `_TRANSACTIONS`.
-    """
-
-    __slots__ = ("before_reset", "blocks", "calls", "commits", "failed", "kind", "rejected", "waited_ms", "waits")
-
-    def __init__(self, kind: str, waits: defaultdict[int, int], *, commits: bool = False) -> None:
-        self.kind = kind
-        self.commits = commits
-        self.waits = waits
-        self.blocks = kind == "blocking"
-        self.calls = self.failed = self.rejected = self.waited_ms = self.before_reset = 0
-
-    @property
-    def total(self) -> int:
-        """The number of replies since the node started."""
-        return self.before_reset + self.calls + self.rejected
-
-    def reset(self) -> None:
-        """Set the counters of INFO to 0."""
-        self.before_reset = self.total
-        self.calls = self.failed = self.rejected = self.waited_ms = 0
-
-    def __str__(self) -> str:
-        """Format the counters as in INFO commandstats."""
-        each_us = 1000 * self.waited_ms / self.calls if self.calls else 0
-        return (
-            f"calls={self.calls},usec={1000 * self.waited_ms},usec_per_call={each_us:.2f},"
-            f"rejected_calls={self.rejected},failed_calls={self.failed}"
-        )
 
 
 class Arrival(Struct, gc=False):
@@ -265,7 +228,7 @@ class CommandStatistics:
             for member, its_reply in zip(members, reply, strict=False):
                 self.answered_one(member, its_reply, waited_ms)
             self._count_as_other(counters, waited_ms)
-        elif members is not None and isinstance(reply, Failure) and reply.code == UNDER_REPLICATED:
+        elif members is not None and isinstance(reply, Failure) and reply.code == "UNDERREPLICATED":
             for member in members:
                 self.answered_one(member, None, waited_ms)
         elif reply is NO_ARRAY:

@@ -1,14 +1,12 @@
 """A connection's watched keys and the commands queued after MULTI. frontend/transactions.py acts on this state."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftkv.kv.command import ConnectionCommand, Read, Write
 from raftkv.kv.replies import Failure, Simple
+from raftkv.node.router.counters import CommandCounters
 from raftkv.node.router.overload.limits import ARGUMENT_BYTES
-
-if TYPE_CHECKING:
-    from raftkv.node.router.stats import CommandCounters
 
 QUEUED: Final = Simple("QUEUED")
 
