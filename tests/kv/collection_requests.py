@@ -10,6 +10,7 @@ _READS = """
 hgetall h#; hkeys h#; hvals h#; smembers s#; sdiff s#; sinter s#; sunion s1 s2; lrange l# 0 -1; lrange l# 1 1
 zrange z# 0 9 withscores; zrevrange z# 0 3; zrangebyscore z# 0 1 withscores limit 0 5; zrangebyscore z# -0 1 limit 0 5
 zcount z# (0 2; zcount z# (-0 2; zlexcount z# - +; zrangebylex z# [a (c; zrangebylex z# (a [c; hgetall z#
+lrange l# -9223372036854775808 9223372036854775807; zrangebyscore z# -inf inf limit 0 9223372036854775807
 pfcount p#; pfcount p1 p2; pfcount h#
 xrange x# - +; xrevrange x# + - count 1; xrange x# - + count 0; xrange x# (5-0 18446744073709551615
 """
