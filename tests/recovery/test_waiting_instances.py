@@ -4,9 +4,10 @@ import os
 from pathlib import Path
 
 from raftkv.embedded.start_deadline import restore_progress_in
+from raftkv.server.recovery.record import mark_progress
 from raftkv.server.settings import Address, Contacts, NodeSettings
 from raftkv.server.startup.decision import Facts, advice_without_data
-from raftkv.storage.restore_marks import RECOVERY_PATH, mark_progress
+from raftkv.storage.restore_marks import RECOVERY_PATH
 
 
 def advice(**given):
