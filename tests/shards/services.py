@@ -25,7 +25,6 @@ class Host:
     ready_to_serve = True
     log_is_applied = False
     stays_single = ""
-    dispensable = set
     term = 1
 
     def __init__(self, driver, voters=("n1",), standbys=(), *, leads=True, epoch=0, cluster_id=b""):
@@ -46,7 +45,7 @@ class Host:
             membership=SimpleNamespace(index=1),
             log=SimpleNamespace(begin=SimpleNamespace(index=1)),
         )
-        self.versions = SimpleNamespace(log_is_known=True, applied=9)
+        self.versions = SimpleNamespace(log_is_known=True, applied=9, dispensable=tuple)
         self.events, self.users = CapturingLogger(), UserTable()
         self.proposed, self.sent, self.changes, self.dismissals = [], [], [], []
         self.propose_change = self.changes.append

@@ -246,7 +246,7 @@ def test_enable_needs_to_know_that_no_member_is_embedded():
 def test_enable_does_not_wait_for_a_replaced_instance():
     host = Host(unsharded(), ("n1", "n2"))
     del host.health["n2"]
-    host.dispensable = lambda: {"n2"}
+    host.versions.dispensable = lambda: {"n2"}
     host.service.admin.enable()
     assert len(host.proposed) == 1
 

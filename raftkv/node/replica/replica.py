@@ -111,8 +111,8 @@ class Replica:
         "_compaction", "_consistency", "_health", "_heard", "_log", "_notified_index", "_published_index",
         "_quarantine_marker", "_retention", "_runtime", "_sender", "_settings", "_should_send_health", "_space",
         "_state", "_state_drop", "_store", "_tail_was_uncertain", "_ticks", "_to_apply", "_unpersisted",
-        "apply_deferred", "background_reads", "dispensable", "events", "machine", "match_indexes", "node", "on_applied",
-        "on_change", "on_fork", "raft", "statistics", "versions",
+        "apply_deferred", "background_reads", "events", "machine", "match_indexes", "node", "on_applied", "on_change",
+        "on_fork", "raft", "statistics", "versions",
     )  # fmt: skip
 
     def __init__(
@@ -146,8 +146,6 @@ class Replica:
         """Returns why membership changes have to wait; otherwise empty."""
         self.kept_voters: Callable[[], int] = lambda: 0
         """Returns how many voters the cluster keeps, or 0; see `membership.votes`."""
-        self.dispensable: Callable[[], set[NodeId]] = set
-        """Returns the stopped members that nothing waits for."""
         self.waits_for_vote = False
         """Whether this node has caught up as a learner of a cluster that has all its voters."""
         self.survives: Callable[[StorageError], bool] = lambda error: False

@@ -56,7 +56,7 @@ class ShardAdmin:
 
     def _check_no_embedded_member(self) -> None:
         """A dispensable member may be embedded too. If it returns, the leader makes it stop (`membership.join`)."""
-        needed = sorted({*self._replica.raft.view.nodes} - self._replica.dispensable())
+        needed = sorted({*self._replica.raft.view.nodes}.difference(self._replica.versions.dispensable()))
         reports = {name: self._group.context.health(name) for name in needed}
         if embedded := [name for name, health in reports.items() if health is not None and health.embedded]:
             raise InvalidRequest(
