@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
+import truststore
 
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv.codec.frames import FrameSender
@@ -65,7 +66,6 @@ def test_messages_and_snapshots_are_readable_only_without_a_secret(run, secret):
 
 
 def test_the_key_works_in_a_program_that_injects_truststore():
-    truststore = pytest.importorskip("truststore")
     truststore.inject_into_ssl()
     try:
         assert peer_encryption.can_encrypt.__wrapped__()
