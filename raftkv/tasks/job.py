@@ -143,7 +143,8 @@ class Job:
         - Only the transaction's queued commands and views are guarded. Writes through ``t.now``, and plain writes
           through a client or an object, take effect even after the attempt is over.
         - The client must belong to the task's cluster, and its user needs access to the task's queue. Once the task
-          has been deleted, a user without access to all keys gets ``NOPERM`` instead of `TaskLost`.
+          has been deleted, or has ended in another database, a user without access to all keys gets ``NOPERM`` instead of
+          `TaskLost`.
         - In a sharded cluster, the keys need the hash tag ``{raftkv}``. Otherwise the error is ``CROSSSLOT``.
 
         Raises:

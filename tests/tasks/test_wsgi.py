@@ -16,11 +16,12 @@ from tests.waiting import DEADLINE_SECONDS, wait_until
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform != "linux", reason="uses signals")]
 
 APPLICATION = """
-import os, pathlib, time
+import concurrent.futures, os, pathlib, time
 import flask, raftkv
 
 node = raftkv.Node("data", client=None, peer=os.environ["PEER"], shared=True).start()
 tasks, app = raftkv.Tasks(node), flask.Flask(__name__)
+app.config["SERVER_NAME"] = "127.0.0.1:" + os.environ["PORT"]
 VERSION = "old"
 
 @tasks.task
@@ -32,7 +33,8 @@ def slow(job: raftkv.Job) -> None:
     pathlib.Path("started").touch()
     while "worker_draining" not in pathlib.Path("log").read_text():
         time.sleep(0.05)
-    pathlib.Path(f"finished {job.attempt}").touch()
+    with concurrent.futures.ThreadPoolExecutor() as pool:  # refused once the interpreter has begun to exit
+        pool.submit(pathlib.Path(f"finished {job.attempt}").touch)
 
 @app.get("/")
 def versions():
@@ -61,8 +63,8 @@ def serving(directory, command):
             connection.request("GET", path)
             return connection.getresponse().read().decode()
 
-    words = [sys.executable, "-B", "-m", *command.format(host=HOST, port=ports.client[0]).split()]
-    environment = os.environ | {"PEER": f"{HOST}:{ports.peer[0]}", "HOME": str(directory)}
+    words = [sys.executable, "-B", *command.format(host=HOST, port=ports.client[0]).split()]
+    environment = os.environ | {"PEER": f"{HOST}:{ports.peer[0]}", "HOME": str(directory), "PORT": str(ports.client[0])}
     with (directory / "log").open("w") as log:
         server = subprocess.Popen(words, cwd=directory, env=environment, stdout=log, stderr=log, start_new_session=True)
     try:
@@ -81,7 +83,7 @@ def serving(directory, command):
 
 @pytest.mark.parametrize("options", ["", pytest.param("--preload", marks=pytest.mark.exhaustive)])
 def test_gunicorns_workers_run_tasks_and_finish_them_at_sigterm(tmp_path, options):
-    with serving(tmp_path, f"gunicorn -w 2 -b {{host}}:{{port}} {options} web:app") as (server, _):
+    with serving(tmp_path, f"-m gunicorn -w 2 -b {{host}}:{{port}} {options} web:app") as (server, _):
         wait_until("both workers are ready", lambda: (tmp_path / "log").read_text().count("worker_ready") == 2)
         server.terminate()
         assert server.wait(DEADLINE_SECONDS) == 0
@@ -89,7 +91,7 @@ def test_gunicorns_workers_run_tasks_and_finish_them_at_sigterm(tmp_path, option
 
 
 def test_flasks_debug_server_runs_only_the_edited_code(tmp_path):
-    with serving(tmp_path, "flask --app web run --debug --host {host} --port {port}") as (_, get):
+    with serving(tmp_path, "web.py") as (_, get):
         source = (tmp_path / "web.py").read_text()
         (tmp_path / "edited").write_text(source.replace('"old"', '"new"'))
         (tmp_path / "edited").replace(tmp_path / "web.py")
