@@ -7,6 +7,7 @@ from raftkv.embedded.start_deadline import restore_progress_in
 from raftkv.server.recovery.record import mark_progress
 from raftkv.server.settings import Address, Contacts, NodeSettings
 from raftkv.server.startup.decision import Facts, advice_without_data
+from raftkv.storage.disk import OsDisk
 from raftkv.storage.restore_marks import RECOVERY_PATH
 
 
@@ -23,10 +24,10 @@ def test_a_node_with_a_backup_names_the_restore_before_the_bootstrap():
 
 
 def test_the_progress_of_a_recovery_renews_the_default_timeout(tmp_path):
-    mark_progress(tmp_path)
+    mark_progress(OsDisk(tmp_path))
     assert restore_progress_in(tmp_path) == []
     (tmp_path / RECOVERY_PATH).touch()
     os.utime(tmp_path / RECOVERY_PATH, (1, 1))
     before = restore_progress_in(tmp_path)
-    mark_progress(tmp_path)
+    mark_progress(OsDisk(tmp_path))
     assert restore_progress_in(tmp_path) != before
