@@ -197,7 +197,10 @@ def churn(directory: Path, recorder: Recorder, *, updates: int, deletions: int) 
 
 
 def repeated_reads(directory: Path, recorder: Recorder) -> None:
-    """Compare a machine that keeps replies with one that does not, also where keeping them cannot help."""
+    """Compare a machine that keeps replies with one that does not, also where keeping them cannot help.
+
+    The state machine takes about half of a pipelined read, so a tenth more here is 5% more for the node.
+    """
     with _machine(directory / "kept", keeps_replies=True) as kept, _machine(directory / "fresh") as fresh:
         for machine in (kept, fresh):
             _update(machine, _LIVE)
