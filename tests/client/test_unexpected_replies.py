@@ -88,6 +88,8 @@ def test_tasks_take_no_stray_answer(gossip: Gossip) -> None:
                 gossip.said.clear()
                 assert await client.dbsize() == number
                 assert await asyncio.to_thread(gossip.said.wait, 10)
+                for _ in range(2):  # a thread that has already finished is awaited without a loop iteration
+                    await asyncio.sleep(0)
 
     asyncio.run(main())
 
