@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.long, pytest.mark.exhaustive, pytest.mark.timeout(900)
 MIB = 1 << 20
 CAP_BYTES = 700 * MIB
 SETTINGS = ("--max-output-bytes=16MB", "--max-bytes-in-flight=16MB", "--election-timeout-ms=3000")
-SETTINGS += ("--request-timeout-ms=60000", "--script-timeout-ms=30000")
+SETTINGS += ("--request-timeout-ms=60000", "--script-timeout-ms=30000", "--emulate-redis=7.4")
 CLIENTS = 40
 LONG = 30_000_000
 PARTS = 24
