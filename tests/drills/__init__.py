@@ -13,7 +13,9 @@ with only data rights.
     test_patroni.py  Patroni behind a firewall: patroni_procedures.py on a patroni_cluster.py
     test_web_program.py  a PySyncObj web program on three machines: web_procedures.py
     test_flag_service.py  three deployments of the FastAPI example: service_procedures.py on a container_platform.py
-    namespaces.py    isolates those three
+    test_service_life.py  the whole life of a service on that platform: service_life.py, with the images and commands of
+                     service_guides.py, and the programs of service_clients.py
+    namespaces.py    isolates those four
     deployment.py    a cluster from `raftkv init`, and HAProxy in front of it
     process.py       a child process and its log
     program.py       what the programs share, and the verdict

@@ -11,16 +11,21 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.client import HTTPException
 from pathlib import Path
-from signal import SIGKILL, SIGTERM
+from signal import SIGKILL
 from urllib.error import HTTPError
 
-from tests.drills.container_platform import JOIN, Platform
+from tests.drills.container_platform import Platform
+from tests.drills.service_guides import WebService
 from tests.e2e.flag_service import call, events_of, send
 from tests.waiting import run_program, wait_until
 
 RAFTKV = [sys.executable, "-m", "raftkv_cli"]
 WRITERS = 4
 PAUSE_S = 0.02
+
+
+def address_of(instance):
+    return f"{instance.host}:8000"
 
 
 class Load:
@@ -34,7 +39,7 @@ class Load:
         threading.Thread(target=self._follow, daemon=True).start()
 
     def _address(self):
-        return random.choice(self._platform.ready).address
+        return address_of(random.choice(self._platform.ready))
 
     def _write(self):
         while not self._done.wait(PAUSE_S):
@@ -66,32 +71,13 @@ class Load:
             writer.result()
 
 
-def bootstrap(platform):
-    first = platform.start(3)
-    created = run_program([*RAFTKV, "bootstrap", "--join", JOIN, "--secret-file", platform.secret, "--yes"])
-    sys.stderr.write(created.stderr + created.stdout)
-    platform.wait_until_ready(first)
-
-
-def replace_one_at_a_time(platform, signal=SIGTERM):
-    for old in platform.ready:
-        platform.wait_until_ready(platform.start(1))
-        platform.stop([old], signal)
-
-
-def replace_all_at_once(platform):
-    old = platform.ready
-    platform.wait_until_ready(platform.start(3))
-    platform.stop(old, SIGTERM)
-
-
-def kill_one_at_a_time(platform):
-    replace_one_at_a_time(platform, SIGKILL)
+def kill_one_at_a_time(platform, image):
+    platform.replace_one_at_a_time(image, SIGKILL)
 
 
 def check_writes(platform, load):
     def has_all(instance):
-        flags, backends = call(instance.address, "/flags"), call(instance.address, "/backends?tag=all")
+        flags, backends = call(address_of(instance), "/flags"), call(address_of(instance), "/backends?tag=all")
         return load.flags.items() <= flags.items() and load.backends.items() <= backends.items()
 
     for instance in platform.ready:
@@ -103,7 +89,7 @@ def check_schedule(platform, began_s, ended_s):
     """The job runs every second. The id of a run begins with its time, in hexadecimal microseconds."""
 
     def runs():
-        censuses = call(platform.ready[0].address, "/censuses")
+        censuses = call(address_of(platform.ready[0]), "/censuses")
         return Counter(int(census["run"].partition("-")[0], 16) // 10**6 for census in censuses)
 
     seconds = range(int(began_s) + 1, int(ended_s) + 1)
@@ -125,13 +111,17 @@ def check_voters(platform):
 
 
 def main(directory):
-    platform = Platform(Path(directory), FLAGS_CENSUS_CRON="* * * * * *")
-    bootstrap(platform)
+    guide = WebService(Path(directory))
+    guide.create_credentials()
+    platform, image = Platform(guide.directory, guide.host), guide.example_image(FLAGS_CENSUS_CRON="* * * * * *")
+    platform.start(image, 3)
+    sys.stderr.write(guide.bootstrap())
+    platform.wait_until_ready(platform.running)
     load, began_s = Load(platform), time.time()
     try:
-        for deploy in replace_one_at_a_time, replace_all_at_once, kill_one_at_a_time:
+        for deploy in Platform.replace_one_at_a_time, Platform.replace_all_at_once, kill_one_at_a_time:
             before = len(load.flags)
-            deploy(platform)
+            deploy(platform, image)
             assert len(load.flags) > before
             writes = len(load.flags) + len(load.backends)
             sys.stderr.write(f"{deploy.__name__}: {writes} writes so far, failed: {dict(load.failures)}\n")

@@ -38,15 +38,15 @@ def serving(directory):
             del sys.modules[spec.name]
 
 
-def send(address, path, method="GET", body=None):
+def send(address, path, method="GET", body=None, timeout_s=DEADLINE_SECONDS):
     """Return the open response. A status of 400 or more raises `HTTPError`."""
     data = None if body is None else json.dumps(body).encode()
     request = Request(f"http://{address}{path}", data, {"Content-Type": "application/json"}, method=method)
-    return _OPENER.open(request, timeout=DEADLINE_SECONDS)
+    return _OPENER.open(request, timeout=timeout_s)
 
 
-def call(address, path, method="GET", body=None):
-    with send(address, path, method, body) as response:
+def call(address, path, method="GET", body=None, timeout_s=DEADLINE_SECONDS):
+    with send(address, path, method, body, timeout_s) as response:
         return json.loads(response.read() or "null")
 
 
