@@ -26,6 +26,9 @@ class SharedPieces:
         self._holders: dict[int, int] = {}
         self.size_bytes = 0
 
+    def __contains__(self, piece: bytes) -> bool:
+        return id(piece) in self._holders
+
     def add(self, pieces: list[bytes]) -> None:
         """Count one more holder of each of `pieces`. It must keep them until it calls `remove`."""
         holders = self._holders
@@ -69,7 +72,10 @@ class OutputQueue:
             self.held_bytes += size
 
     def take(self) -> bytes | memoryview:
-        """Return what to write next: short pieces joined, or without a copy a long one or a slice of it."""
+        """Return what to write next: short pieces joined, or without a copy a long one or a slice of it.
+
+        A long push is always sliced, so that the transport reports the progress of a subscriber that reads slowly.
+        """
         pieces = self._pieces
         if self.waiting_bytes <= SLICE_BYTES and not self._offset:
             data = b"".join(pieces)
@@ -78,7 +84,8 @@ class OutputQueue:
             self.waiting_bytes = 0
             return data
         parts: list[memoryview] = []
-        room = size = SLICE_BYTES if self.splits_pieces else max(SLICE_BYTES, len(pieces[0]))
+        splits = self.splits_pieces or pieces[0] in self._shared
+        room = size = SLICE_BYTES if splits else max(SLICE_BYTES, len(pieces[0]))
         while pieces and room:
             if parts and len(pieces[0]) > room:
                 break

@@ -131,6 +131,14 @@ async def test_beyond_the_reserve_the_subscriber_that_has_stalled_longest_is_dis
 
 
 @on_a_loop
+async def test_a_long_message_is_written_in_slices_so_that_a_slow_reader_shows_progress(sink):
+    client, wire = attach_narrow(sink.server, room=100)
+    sink.server.reply(client.id, [message(bytes(MIB))], 2, False, 1)
+    assert 0 < wire.unsent <= SLICE_BYTES
+    assert await read_everything(wire) == encode_replies([message(bytes(MIB))], 2)
+
+
+@on_a_loop
 async def test_messages_that_the_socket_takes_do_not_count(sink):
     client, wire = attach_narrow(sink.server, room=EVERYTHING)
     sink.server.reply(client.id, [message(bytes(2 * RESERVE))], 2, False, 1)
