@@ -91,6 +91,13 @@ def test_a_pipelined_transaction_of_the_client_library_is_no_write_after_a_confl
     assert successes(harness) == (0, 2)
 
 
+@pytest.mark.parametrize("times", [1, 2], ids=["alone", "pipelined"])
+def test_a_transaction_of_the_client_library_whose_commands_fail_is_one_error(harness, times):
+    settle(harness, "SET a 1")
+    settle(harness, *["RAFTKV.EXEC 0 3 LPUSH a 2 3 SADD a 2"] * times)
+    assert (successes(harness), harness.router.statistics.errors) == ((0, 1), {"WRONGTYPE": times})
+
+
 @pytest.mark.parametrize("prefix", [(), ("CLIENT REPLY OFF",)], ids=["answered", "muted"])
 def test_a_transaction_without_a_leader_is_one_error(harness, prefix):
     harness.follow(None, 2)

@@ -217,13 +217,16 @@ class CommandStatistics:
         counters.waits[waited_ms] += 1
         if type(reply) is Failure:
             self._failed(counters, reply, waited_ms)
-        elif reply is NO_ARRAY and counters.commits:
-            self._count_as_other(counters, waited_ms)
+        elif counters.commits:
+            self._transaction_ended(counters, reply, None, waited_ms)
 
     def _transaction_ended(
         self, counters: CommandCounters, reply: Reply, members: Sequence[CommandCounters] | None, waited_ms: int
     ) -> None:
-        """Count the `members` of an EXEC if they have run. RAFTKV.EXEC has None, and stays one write unless it was aborted."""
+        """Count the `members` of an EXEC if they have run.
+
+        RAFTKV.EXEC has None. Unless it was aborted, it stays one write, which has failed if any of its commands has.
+        """
         if members is not None and isinstance(reply, list):
             for member, its_reply in zip(members, reply, strict=False):
                 self.answered_one(member, its_reply, waited_ms)
@@ -233,6 +236,8 @@ class CommandStatistics:
                 self.answered_one(member, None, waited_ms)
         elif reply is NO_ARRAY:
             self._count_as_other(counters, waited_ms)
+        elif isinstance(reply, list) and Failure in map(type, reply):
+            self._failed(counters, next(one for one in reply if type(one) is Failure), waited_ms)
 
     def _count_as_other(self, counters: CommandCounters, waited_ms: int) -> None:
         counters.waits[waited_ms] -= 1
