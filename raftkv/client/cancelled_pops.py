@@ -47,7 +47,8 @@ async def pop(
         return await _pop(client, key, commands, put_back)
     except Unavailable:
         if (block_end := client._pool.block_end) is not None:
-            await block_end.wait()
+            while not block_end.is_set():  # the end of an outer block clears it again
+                await block_end.wait()
             await asyncio.tasks.sleep(0)  # if the block's task has returned, `asyncio.run` now stops the loop
         raise
 

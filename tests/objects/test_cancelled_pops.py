@@ -185,6 +185,21 @@ def test_consumers_may_be_cancelled_directly_after_a_block(node, tmp_path, is_em
     assert all(consumer.cancelled() for consumer in consumers)
 
 
+@pytest.mark.long
+def test_consumers_may_be_cancelled_directly_after_nested_blocks(node):
+    async def main():
+        async with raftkv.connect_async(node.url) as outer, raftkv.connect_async(node.url) as inner:
+            queues = [aio.ReplicatedQueue(client, "idle") for client in (outer, inner)]
+            consumers = [asyncio.create_task(queue.get(timeout=None)) for queue in queues]
+            await aio.ReplicatedCounter(inner, "a later entry").add()
+        for consumer in consumers:
+            consumer.cancel()
+        await asyncio.wait(consumers)
+        assert all(consumer.cancelled() for consumer in consumers)
+
+    asyncio.run(main())
+
+
 def test_a_return_that_is_cancelled_before_it_starts_leaves_no_unawaited_coroutine(node):
     async def main():
         putting_back = asyncio.sleep(0)
