@@ -191,6 +191,21 @@ def test_only_members_that_the_name_of_a_service_omits_are_gone():
     assert Survey(survey(*nodes).answers, {"n2": "no answer"}, ["n1", "n4"]).gone == set(), "the nodes lack voters"
 
 
+def test_a_silent_member_that_the_name_lists_is_awaited_although_it_is_a_minority():
+    """It may have the only copy of a write that it has acknowledged together with a member that is now empty."""
+    found = service(node("n1", data()), node("n2"), silent=["n3"], listed=["n3"])
+    with pytest.raises(Unavailable, match="n3"):
+        decision.check_nodes(found, ())
+    decision.check_nodes(found, ["n3"])
+
+
+def test_a_survivor_that_does_not_report_its_voters_needs_the_names_of_the_lost():
+    nodes = service(node("n4"), node("n5"), silent=["n2", "n3"])
+    found = Survey({**nodes.answers, "n1": node("n1", data())}, nodes.silent, {*nodes.listed, "n1"})
+    with pytest.raises(Unavailable, match="--lost n2,n3"):
+        decision.check_nodes(found, found.gone)
+
+
 def test_a_silent_address_of_a_service_forbids_a_recovery():
     nodes = node("n4"), node("n5"), node("n6")
     decision.check_nodes(service(*nodes), ())

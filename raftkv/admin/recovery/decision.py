@@ -46,8 +46,11 @@ class Survey:
 
     @property
     def service_voters(self) -> int:
-        """With --join, the nodes' setting `voters`. If it is 0, their name need not list all nodes that run."""
-        return 0 if self.listed is None else max((one.kept_voters for one in self.answers.values()), default=0)
+        """With --join, the nodes' setting `voters`. If it is 0, their name need not list all nodes that run.
+
+        A node of release 3.0 reports 0, and needs the names of the lost members.
+        """
+        return 0 if self.listed is None else min((one.kept_voters for one in self.answers.values()), default=0)
 
     @property
     def dispensable(self) -> set[NodeId]:
@@ -134,9 +137,10 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
             raise Unavailable(f"the cluster has the leader {one.leader}, so it needs no new epoch{advice}")
         if one.progress is not None:
             raise InvalidRequest(f"{one.name} is beginning an epoch for another command{cancel}")
-    if survey.unknown:
+    listed = {name: why for name, why in survey.silent.items() if name in (survey.listed or ()) and name not in lost}
+    if silent := {**listed, **survey.unknown}:
         raise Unavailable(
-            f"--join leads to addresses that do not answer, and may have the data ({_reasons(survey.unknown)}). Let "
+            f"--join leads to addresses that do not answer, and may have the data ({_reasons(silent)}). Let "
             f"those instances start, or stop them and wait until the name omits them. {SEVERAL_ADDRESSES}"
         )
     if not nodes:
