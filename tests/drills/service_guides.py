@@ -42,7 +42,8 @@ class Guide:
         return re.sub(r"s3://backups/\w+", str(self.backups), script).replace("/var/lib/raftkv/data", "data")
 
     def run(self, script):
-        return run_program(["sh", "-ec", self.localize(script)], cwd=self.directory).stdout
+        # In the drill's own session, Linux would let the busy clients starve the command.
+        return run_program(["sh", "-ec", self.localize(script)], cwd=self.directory, start_new_session=True).stdout
 
     def confirm(self, command):
         return self.run(f"{command.strip()} --yes")
