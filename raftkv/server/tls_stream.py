@@ -7,6 +7,7 @@ the other side has finished, and takes 256 KiB for each connection. Here the own
 
 import asyncio
 import ssl
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final, cast
 
@@ -150,15 +151,21 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if not data or self.tcp.is_closing():
             return
-        rest, encrypted = memoryview(data), []
         try:
-            while rest:
-                rest = rest[self._tls.write(rest[:_WRITE_BYTES]) :]
-                encrypted.append(self._outgoing.read())
+            if len(data) <= _RECORD_BYTES:  # OpenSSL takes one record whole
+                self._tls.write(data)
+                encrypted = self._outgoing.read()
+            else:
+                encrypted = b"".join(self._encrypt_slices(memoryview(data)))
         except ssl.SSLError as error:
             self._fail(error)
         else:
-            self.tcp.write(b"".join(encrypted))
+            self.tcp.write(encrypted)
+
+    def _encrypt_slices(self, rest: memoryview[Any]) -> Iterator[bytes]:
+        while rest:
+            rest = rest[self._tls.write(rest[:_WRITE_BYTES]) :]
+            yield self._outgoing.read()
 
     def close(self) -> None:
         if not self.tcp.is_closing():
