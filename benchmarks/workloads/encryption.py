@@ -65,11 +65,9 @@ def _cpu_s(cluster: Raftkv, load: Load) -> float:
 
 
 def _standby(cluster: Raftkv) -> raftkv.Node:
-    first, peer = cluster.nodes[0], f"{HOST}:{Ports.free(1).peer[0]}"
+    join, peer = f"{HOST}:{cluster.nodes[0].peer_port}", f"{HOST}:{Ports.free(1).peer[0]}"
     secret = cluster.secret_file if isinstance(cluster, EncryptedRaftkv) else None
-    join = f"{HOST}:{first.peer_port}"
-    directory = first.directory.with_name("member")
-    return raftkv.Node(directory, name="member", peer=peer, join=join, standby=True, secret_file=secret, timeout=120)
+    return raftkv.Node(None, name="member", peer=peer, join=join, standby=True, secret_file=secret)
 
 
 def _write_s(member: raftkv.Node, value: bytes, seconds: float) -> float:
