@@ -36,9 +36,9 @@ def test_the_service_has_flags_events_a_registry_and_a_scheduled_job(tmp_path, m
 
 
 def test_the_guide_quotes_the_example():
-    """The guide leaves out docstrings. Its section on several workers is about other programs."""
+    """The guide leaves out docstrings. Two sections go beyond the example; the drill runs the one on other programs."""
     guide = (EXAMPLE.parents[1] / "docs/guides/web-service.md").read_text(encoding="utf-8")
-    about_it = re.sub(r"(?s)## Run several workers.*?\n## ", "", guide)
+    about_it = re.sub(r"(?s)## Run several workers.*?\n## |### Let other programs connect.*?\n### ", "", guide)
     parts = [part for code in re.findall(r"(?ms)^```py\n(.*?)^```$", about_it) for part in code.split("\n\n")]
     source = re.sub(r'(?m)^ +""".*"""\n', "", EXAMPLE.read_text(encoding="utf-8"))
     assert parts
