@@ -23,5 +23,5 @@ def test_no_client_sees_an_expired_field(monkeypatch, seed):
     monkeypatch.setattr(expiry.delete_due, "__defaults__", (1,))
     monkeypatch.setattr(hash_set, "hidden_fields", Mock(wraps=hash_set.hidden_fields))
     load = replace(ISOLATIONS.load, elements=0.9, combined_fields=0.6, ttl_ms=(1, 10))
-    assert run_seed(seed, Run(swarm=replace(ISOLATIONS, load=load, fault_phase_ms=1_000))).acknowledged > 0
+    assert run_seed(seed, Run(swarm=replace(ISOLATIONS, load=load, fault_phase_ms=2_000))).acknowledged > 0
     assert hash_set.hidden_fields.called
