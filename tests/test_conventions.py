@@ -81,11 +81,11 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/objects/syncobj/pending_import.py": "it looks for the files of PySyncObj",
     "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
     "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
-    "raftkv/server/client_socket.py": "it makes a Unix socket, which holds no data",
+    "raftkv/server/clients/client_socket.py": "it makes a Unix socket, which holds no data",
     "raftkv/testing/ages.py": "it asks how old an application's data directory is",
     "raftkv/fs/local_tree.py": "it lists the local files that a user uploads",
-    "raftkv/server/http.py": "it reads the files of the live page from the package",
-    "raftkv/server/node_report.py": "it asks how full the disk is, for a report",
+    "raftkv/server/admin_port/http.py": "it reads the files of the live page from the package",
+    "raftkv/server/reports/node_report.py": "it asks how full the disk is, for a report",
     "raftkv/backup/stores/hashes.py": "it resolves the path of the backups, for a report",
     "raftkv/server/startup/preflight.py": "it examines a directory that no node has opened, and changes nothing",
     "raftkv/tasks/guard.py": "it looks for processes in /proc",
@@ -97,7 +97,7 @@ FILES_ALLOWED: dict[str, str] = {
     "raftkv/tls/contexts.py": "OpenSSL loads a key only from a file",
     "raftkv/support/text/files.py": "it reads the files that users write",
     "raftkv/support/text/streams.py": "it converts a stream that it is given",
-    "raftkv/server/status.py": "it reads the memory of its own process from /proc",
+    "raftkv/server/reports/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
     "tests/compat/old/record_pickles.py": "it only writes pickles",
@@ -108,7 +108,7 @@ PICKLES_ALLOWED = {
     "tests/objects/test_processes.py": "it reads only what it has pickled itself",
     "tests/fs/writers.py": "it reads only what it has pickled itself",
     "tests/fs/ways_to_write.py": "it only writes pickles, to compare their bytes",
-    "tests/objects/test_repeated_main.py": "it runs its own statements as a module's import would",
+    "tests/embedded/test_repeated_main.py": "it runs its own statements as a module's import would",
     "raftkv/objects/values/untyped_parts.py": "it only asks whether marshal could write a value, and reads nothing",
     "raftkv/objects/syncobj/signed_pickle.py": "PySyncObj's programs replicate any object; what it reads has proved to come from a member",
     "raftkv/objects/syncobj/launcher.py": "it runs the program that its user names",
@@ -549,7 +549,7 @@ def test_importing_the_package_loads_no_server() -> None:
 
 def test_a_node_without_an_admin_port_loads_no_library_for_metrics() -> None:
     """It takes several megabytes in each node, and in each program that embeds one."""
-    code = "import sys, raftkv.server.server, raftkv.server.repair; sys.stdout.write(str('prometheus_client' in sys.modules))"
+    code = "import sys, raftkv.server.server, raftkv.server.startup.repair; sys.stdout.write(str('prometheus_client' in sys.modules))"
     loaded = subprocess.run(
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, timeout=60, check=True
     )

@@ -13,7 +13,7 @@ from raftkv.net import unix
 from raftkv.server.lua.process import LuaProcess
 from raftkv.storage.meeting_point import MeetingPoint, socket_path
 from tests import processes
-from tests.lua.rig import Rig
+from tests.server.lua.rig import Rig
 
 MACOS = SimpleNamespace(platform="darwin")
 UNLIMITED_FILES = """

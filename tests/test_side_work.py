@@ -10,7 +10,7 @@ import structlog
 from structlog.testing import capture_logs
 
 import raftkv
-from raftkv.server import status
+from raftkv.server.reports import status
 from raftkv.support.events import event_logger
 from raftkv.support.side_work import SideWork
 from raftkv.testing import Cluster

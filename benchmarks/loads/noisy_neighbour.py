@@ -24,7 +24,7 @@ import msgspec
 from msgspec import Struct
 
 from raftkv.net.loopback import HOST
-from raftkv.server.rlimit import raise_limit
+from raftkv.server.runtime.rlimit import raise_limit
 from raftkv_bench.connection import Connection
 from raftkv_bench.polling import WAIT_SECONDS, BenchmarkFailed
 

@@ -10,7 +10,7 @@ import sys
 import hiredis
 
 from raftkv.net.loopback import HOST
-from raftkv.server.rlimit import raise_limit
+from raftkv.server.runtime.rlimit import raise_limit
 
 RECEIVE_BYTES = 1 << 18
 

@@ -12,7 +12,7 @@ import os
 import time
 from pathlib import Path, PurePath
 
-from raftkv.kv.encoding import value_key
+from raftkv.kv.rows.encoding import value_key
 from raftkv.storage.state.rocksdb import RocksStore
 from raftkv_bench.histogram import percentiles_ms
 from raftkv_bench.loads.generator import Plan, generate

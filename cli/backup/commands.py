@@ -27,7 +27,7 @@ from raftkv.backup.history.protocol import Data, Item, Moment, Place, ReadState
 from raftkv.backup.stores.location import Location
 from raftkv.errors import BackupError, InvalidSettings
 from raftkv.net.addresses import WILDCARDS
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv.support.slots import HOME
 from raftkv_cli.backup import details
 from raftkv_cli.backup.export import export

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from raftkv.client.replies import encode_request
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv_cli.devcluster.processes import NodeProcess
 
 PAUSED_READERS = 12

@@ -12,7 +12,7 @@ import click
 
 from raftkv.admin.effects import changing
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
-from raftkv.server.settings import Address, Contacts
+from raftkv.server.config.settings import Address, Contacts
 from raftkv_cli.backup.options import confirm as ask
 from raftkv_cli.commands import details
 from raftkv_cli.commands.init_files import UNFOUNDED_FILE

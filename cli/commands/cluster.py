@@ -17,7 +17,7 @@ from raftkv.admin.shards.groups import FoundGroup
 from raftkv.backup.stores.redaction import redacted
 from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.errors import InvalidSettings, ReplyError, Uncertain
-from raftkv.server.settings import MAX_INITIAL_MEMBERS
+from raftkv.server.config.settings import MAX_INITIAL_MEMBERS
 from raftkv.storage.state.binding import require_rocksdb
 from raftkv.support.text.terminal import printable
 from raftkv_cli.config.default_server import DEFAULT_DIRECTORY

@@ -12,7 +12,7 @@ from msgspec import Struct
 from raftkv.codec.operator_requests import SettingsReport
 from raftkv.errors import InvalidSettings
 from raftkv.kv.cluster_settings import NUMBERS
-from raftkv.server.settings import Tuning, user_fields
+from raftkv.server.config.settings import Tuning, user_fields
 from raftkv.support.text.files import expand_path
 from raftkv_cli.backup.options import read_passphrase
 from raftkv_cli.config.file import config_option

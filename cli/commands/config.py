@@ -10,7 +10,7 @@ from msgspec import Struct
 from raftkv.admin.diagnosis.checks import expiry_findings
 from raftkv.backup.stores.location import check_location, redacted
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import NodeSettings
+from raftkv.server.config.settings import NodeSettings
 from raftkv.support.text.files import expand_path, tilde_warning
 from raftkv.support.text.terminal import printable
 from raftkv_cli.commands.cluster_config import get_command, set_command, unset_command
@@ -76,7 +76,7 @@ def check(ctx: click.Context, /, **given: object) -> None:
 
 
 def _print_overrides(settings: NodeSettings) -> None:
-    from raftkv.server.overrides import noted_overrides
+    from raftkv.server.config.overrides import noted_overrides
     from raftkv.server.startup.preflight import is_member
     from raftkv.storage.disk import OsDisk
 

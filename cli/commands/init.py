@@ -20,7 +20,7 @@ from raftkv.backup.full.encryption import check_passphrase
 from raftkv.backup.stores.location import check_location
 from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, Tuning, user_fields
+from raftkv.server.config.settings import Address, Tuning, user_fields
 from raftkv.support.text.files import read_bytes
 from raftkv.support.text.passwords import read_passphrase
 from raftkv.support.text.terminal import CONTROLS

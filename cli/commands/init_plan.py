@@ -11,7 +11,7 @@ from typing import Final, cast
 from raftkv.client.url import DEFAULT_PORT
 from raftkv.errors import InvalidSettings
 from raftkv.net.addresses import is_numeric
-from raftkv.server.settings import MAX_INITIAL_MEMBERS, Address, NodeSettings, check_name, user_fields
+from raftkv.server.config.settings import MAX_INITIAL_MEMBERS, Address, NodeSettings, check_name, user_fields
 from raftkv.support.text.toml import read_toml
 
 PEER_OFFSET: Final = 100

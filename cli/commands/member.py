@@ -196,7 +196,7 @@ def _new_member(text: str) -> str:
     name, equals, address = text.partition("=")
     if not equals:
         raise InvalidSettings(f"invalid new member {text!r}; write it as NAME=HOST:PORT, with its peer address")
-    from raftkv.server.settings import Address, check_name  # slow to import
+    from raftkv.server.config.settings import Address, check_name  # slow to import
 
     check_name(name, what="a new member")
     Address.parse(address, what=f"the address of {name}")

@@ -11,7 +11,7 @@ from contextlib import nullcontext
 import click
 
 from raftkv.embedded.ownership import fenced_nodes
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv.support.resources import usable_cpus
 from raftkv.tasks.child import LOG_FORMAT
 from raftkv.tasks.health import serving_probes

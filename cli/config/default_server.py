@@ -29,7 +29,7 @@ def development_nodes(settings: Settings) -> list[str]:
     if settings.password is not None:
         return _recorded_nodes(str(settings.addresses[0]))
     from raftkv.net.loopback import HOST, Ports  # these are slow to import
-    from raftkv.server.settings import MAX_INITIAL_MEMBERS
+    from raftkv.server.config.settings import MAX_INITIAL_MEMBERS
 
     ports = Ports.from_base(settings.addresses[0].port, MAX_INITIAL_MEMBERS)
     planned = {

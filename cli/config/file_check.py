@@ -8,7 +8,7 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings_file import Kind, SettingsFile
+from raftkv.server.config.settings_file import Kind, SettingsFile
 from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType
 from raftkv_cli.config.options import Setting, described, found_in
 from raftkv_cli.config.value_types import Milliseconds, PathOrUrlType, Size

@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, get_args, get_origin
 
 import click
 
-from raftkv.server.settings import (
+from raftkv.server.config.settings import (
     Address,
     Contacts,
     Limits,
@@ -18,7 +18,7 @@ from raftkv.server.settings import (
     flag,
     user_fields,
 )
-from raftkv.server.settings_file import Kind, key_of, kind_of
+from raftkv.server.config.settings_file import Kind, key_of, kind_of
 from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType, NameType
 from raftkv_cli.config.options import ListSetting, Setting
 from raftkv_cli.config.value_types import ExplainedRange, Milliseconds, PathOrUrlType, Size, UserPath

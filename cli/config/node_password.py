@@ -18,7 +18,7 @@ import click
 from click.core import ParameterSource
 
 from raftkv.errors import InvalidSettings, RaftkvError, Unreadable
-from raftkv.server.settings_file import named_user
+from raftkv.server.config.settings_file import named_user
 from raftkv.support.text.passwords import read_password
 from raftkv_cli.config.options import PREFIX, found_in, source_name
 

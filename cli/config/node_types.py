@@ -5,8 +5,8 @@ from collections.abc import Mapping
 import click
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, Contacts, check_name, initial_members, parse_cluster
-from raftkv.server.settings_file import shortened
+from raftkv.server.config.settings import Address, Contacts, check_name, initial_members, parse_cluster
+from raftkv.server.config.settings_file import shortened
 from raftkv.support.text.toml import dotted_members
 from raftkv_cli.config.options import source_name
 

@@ -192,7 +192,7 @@ def source_name(ctx: click.Context | None, setting: click.Parameter | None) -> s
             return setting.variable
         if source is ParameterSource.DEFAULT_MAP:
             return f"{setting.key} in {found_in(ctx).file}"
-    from raftkv.server.settings import flag  # slow to import
+    from raftkv.server.config.settings import flag  # slow to import
 
     return flag(setting.name)
 
@@ -205,7 +205,7 @@ def rank(name: str) -> int:
 
 def warn_of_ignored(*names: str) -> None:
     """Warn of each node setting in `names` that is set, although this command's option of that name does not read it."""
-    from raftkv.server.settings import flag  # slow to import
+    from raftkv.server.config.settings import flag  # slow to import
 
     ctx = click.get_current_context()
     found = found_in(ctx)
@@ -256,7 +256,7 @@ def unknown_variables(ctx: click.Context) -> list[tuple[str, str | None]]:
     unsure = [name for name in others if not _CONTAINER_VARIABLE.fullmatch(name.removeprefix(PREFIX))]
     if not unsure:
         return []
-    from raftkv.server.settings_file import nearest  # slow to import
+    from raftkv.server.config.settings_file import nearest  # slow to import
 
     known = set(_variables_of(ctx.find_root().command))  # imports every command
     # the shared prefix would make all names look similar

@@ -12,7 +12,7 @@ import click
 from raftkv.admin.servers import client_settings
 from raftkv.client.url import host_names
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, Contacts
+from raftkv.server.config.settings import Address, Contacts
 from raftkv.support.text.passwords import read_secret
 from raftkv_cli.config.options import found_in
 
@@ -34,7 +34,7 @@ def peer_ports(
     """Return the access that these options describe. Raises `InvalidSettings`."""
     # Imported here so that the other commands start without loading the server.
     from raftkv.admin.peer_ports import PeerPorts
-    from raftkv.server.tls import NodeTls
+    from raftkv.server.encryption.tls import NodeTls
 
     if cluster is None and join is None:
         raise InvalidSettings("give --config with the file operator.toml from `raftkv init`, or --cluster")

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import NodeSettings
+from raftkv.server.config.settings import NodeSettings
 from raftkv_cli.config.options import found_in
 
 

@@ -16,7 +16,7 @@ from raftkv.backup.stores.location import check_location
 from raftkv.backup.stores.redaction import redacted, without_password
 from raftkv.codec.recovery import BackupChoice
 from raftkv.errors import InvalidRequest, InvalidSettings
-from raftkv.server.settings import check_name, flag
+from raftkv.server.config.settings import check_name, flag
 from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.peer_options import PEER_SETTINGS, peer_ports
 from raftkv_cli.config.value_types import Seconds

@@ -22,7 +22,7 @@ from raftkv.admin.shards.usage import measure
 from raftkv.errors import InvalidRequest, InvalidSettings, Unavailable
 from raftkv.kv.shards.state import ranges_of
 from raftkv.node.shards.resume import plan_resume
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv.support.slots import SLOTS
 from raftkv_cli.config.node_types import AddressType, NameType
 from raftkv_cli.config.server_option import server_option

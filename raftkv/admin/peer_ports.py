@@ -8,11 +8,11 @@ from raftkv.admin.effects import changing
 from raftkv.codec.handshake import OBSERVER, Hello
 from raftkv.codec.operator_requests import Reply, Request
 from raftkv.errors import InvalidSettings
-from raftkv.server.operator_client import connect, exchange
-from raftkv.server.peer_encryption import CANNOT_ENCRYPT, can_encrypt
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
+from raftkv.server.encryption.peer_encryption import CANNOT_ENCRYPT, can_encrypt
+from raftkv.server.encryption.tls import NodeTls
+from raftkv.server.operations.operator_client import connect, exchange
 from raftkv.server.startup.join import INQUIRY_SECONDS
-from raftkv.server.tls import NodeTls
 
 _Reply = TypeVar("_Reply", bound=Reply)
 _READS: Final = ("Describe", "Read", "Check")

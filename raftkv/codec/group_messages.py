@@ -12,8 +12,8 @@ from msgspec import Meta, Struct
 from raftkv.codec.origin import FoundingId
 from raftkv.codec.peer_messages import MAX_PUBLISHED_BYTES, Digest, Name, Natural
 from raftkv.errors import ProtocolError
+from raftkv.kv.limits.size_limits import MAX_CHANNEL_BYTES
 from raftkv.kv.shards.state import Group, Split
-from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.support.slots import SLOTS
 
 

@@ -12,7 +12,7 @@ from raftkv.client.portable import Portable
 from raftkv.embedded.ownership import Ownership
 
 if TYPE_CHECKING:
-    from raftkv.server.local_reads import LocalReader
+    from raftkv.server.clients.local_reads import LocalReader
 
 
 class InternalHandle(EmbeddedNode):

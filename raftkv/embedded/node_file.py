@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Limits, NodeSettings, Tuning, UserField, user_fields
-from raftkv.server.settings_file import Kind, SettingsFile, key_of, kind_of, named_user, nearest
+from raftkv.server.config.settings import Limits, NodeSettings, Tuning, UserField, user_fields
+from raftkv.server.config.settings_file import Kind, SettingsFile, key_of, kind_of, named_user, nearest
 from raftkv.support.text.files import expand_path
 from raftkv.support.text.passwords import read_passphrase, read_secret
 from raftkv.support.text.toml import dotted_members, read_toml

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from raftkv.embedded.run import Run, runs
 from raftkv.errors import Unavailable
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.config.settings import Address, NodeSettings
 from raftkv.storage.disk import LOCK_PATH
 from raftkv.storage.meeting_point import has_socket
 from raftkv.support.forks import per_process

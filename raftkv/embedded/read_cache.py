@@ -21,7 +21,7 @@ from raftkv.client.command import AnyCommand, Command, Kind
 from raftkv.client.replies import as_is
 from raftkv.codec.resp import encode_reply
 from raftkv.errors import RaftkvError
-from raftkv.server.local_reads import NOT_LOCAL, Answer, Args, Encoded
+from raftkv.server.clients.local_reads import NOT_LOCAL, Answer, Args, Encoded
 from raftkv.storage.change_counter import ChangeCounter
 
 CACHED: Final = frozenset(b"GET HEXISTS HGET HGETALL HKEYS HLEN LINDEX LLEN LRANGE SCARD SISMEMBER SMEMBERS".split())

@@ -12,7 +12,7 @@ step is applied twice. A waiting client takes over after a second without progre
 within ``raftfs:``, so a journal cannot borrow that client's rights.
 
 A cluster without space still accepts the steps of a journal. It also stages a commit that only removes files, whose ID
-begins with ``removal:`` (`kv.growth`).
+begins with ``removal:`` (`kv.apply.growth`).
 """
 
 import errno
@@ -108,7 +108,7 @@ def commit(store: Store, commands: list[Words], uploads: Sequence[Extent], watch
         store.write([*whole, (b"INCR", VERSION)], {**watches, **_check_uploads(store, uploads)})
         return
     name = os.urandom(16).hex().encode()
-    # A cluster without space accepts only the list of a removal, which it recognizes by its key (`kv.growth`).
+    # A cluster without space accepts only the list of a removal, which it recognizes by its key (`kv.apply.growth`).
     kind = b"staged:" if any(words[0] == b"HSET" for words in commands) else b"staged:removal:"
     staged, receipt = PREFIX + kind + name, PREFIX + b"done:" + name
     steps = _steps([*commands, (b"SET", receipt, b"", b"PX", b"%d" % _RECEIPT_MS)], uploads)

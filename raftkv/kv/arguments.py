@@ -7,8 +7,8 @@ arguments raise `CommandError`.
 import re
 from typing import Final, NoReturn
 
-from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import fail
+from raftkv.kv.rows.databases import DATABASES
 
 INT64_MAX: Final = 2**63 - 1
 INT64_MIN: Final = -(2**63)

@@ -37,7 +37,7 @@ class SessionBatch(Struct, frozen=True, array_like=True):
 
 
 class WallOffsets(Struct, frozen=True, array_like=True):
-    """Wall clock minus log clock, in milliseconds; see `kv.log_clock`.
+    """Wall clock minus log clock, in milliseconds; see `kv.clocks.log_clock`.
 
     `cluster_ms` is the offset of the majority of voters, and converts absolute times. `voters` holds each voter's own
     offset, sorted by name, from which downtime is measured.

@@ -18,9 +18,9 @@ from msgspec import Struct
 from raftkv.errors import InvariantBroken
 from raftkv.kv.key_access import KeyFinder, Keys, Request, every_key
 from raftkv.kv.key_events import Events, Outcome
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.limits.size_limits import SIZE_LIMITS
 from raftkv.kv.replies import Reply
-from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.versions import FIRST_VERSION
 
 MAX_KEY_BYTES: Final = SIZE_LIMITS.name_bytes
@@ -62,7 +62,7 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     wraps: ClassVar[type[Command] | None] = None
     """For such a wrapper, the base class of the commands that it holds."""
     grows: ClassVar[bool] = False
-    """Whether it may enlarge the state, and is refused when space is short (`kv.growth`). True for writes by default."""
+    """Whether it may enlarge the state, and is refused when space is short (`kv.apply.growth`). True for writes by default."""
     pops: ClassVar[bool] = False
     """Whether its reply may be the only copy of what it removes, so that it must not time out (`replicated.pops`)."""
     removes: ClassVar[bool] = False

@@ -4,9 +4,9 @@ from typing import Final
 
 from raftkv.errors import RaftkvError
 from raftkv.kv.command import Kind, Read, Write
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import CommandError, Failure, Reply, reply_bytes
+from raftkv.kv.state.keyspace import Changes
 
 INTERNAL_ERROR: Final = Failure("ERR", "internal error; the command had no effect")
 """The reply to a command that raised an unexpected exception."""

@@ -7,8 +7,8 @@ import enum
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from raftkv.kv.encoding import Value
 from raftkv.kv.replies import Reply
+from raftkv.kv.rows.encoding import Value
 
 
 class EventClass(enum.StrEnum):

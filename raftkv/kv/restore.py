@@ -21,19 +21,26 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import BackupError
-from raftkv.kv import digest as digests
 from raftkv.kv.batch import NO_OFFSETS, WallOffsets, encode_offsets
 from raftkv.kv.cluster_settings import SETTINGS_ROW, decode_settings, encode_settings
 from raftkv.kv.coordination import expiry, hash_feeds, history, tasks
 from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASES, prefix_end, u64
-from raftkv.kv.databases import SPACES
-from raftkv.kv.encoding import CLIENT_SESSIONS, CONFIGURATION_ROW, FOUNDING_ROW, NODE_SESSIONS, OFFSETS_ROW, STATE_ROW
 from raftkv.kv.founding import founding_id
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.rows import digest as digests
+from raftkv.kv.rows.databases import SPACES
+from raftkv.kv.rows.encoding import (
+    CLIENT_SESSIONS,
+    CONFIGURATION_ROW,
+    FOUNDING_ROW,
+    NODE_SESSIONS,
+    OFFSETS_ROW,
+    STATE_ROW,
+)
+from raftkv.kv.rows.store import Store, Writes
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state, encode_state
 from raftkv.kv.shards.steps import RESTORED
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.state_machine import Position, encode_position, read_position
-from raftkv.kv.store import Store, Writes
 from raftkv.kv.versions import MACHINE_VERSION
 
 COUNTER_NAMES: Final = (b"change", b"lease", b"task", b"ticket", hash_feeds.COUNTER)

@@ -1,7 +1,7 @@
 """`Handoff`: carries a request to a node in the same process, and its reply back, without the socket's system calls.
 
 A handoff belongs to one socket, and carries the bytes that the socket would. So logins, limits, sessions and retries
-work as they do there. `server.in_process` is the node's end, and `client.pool` the caller's.
+work as they do there. `server.clients.in_process` is the node's end, and `client.pool` the caller's.
 
 Invariants:
 

@@ -54,7 +54,7 @@ def client_socket_in(data_dir: Path) -> Path:
 
 
 def connect_client_socket(path: Path) -> socket.socket:
-    """Like `connect_unix`. A plain file at `path` holds the path of the socket; see `server.client_socket`.
+    """Like `connect_unix`. A plain file at `path` holds the path of the socket; see `server.clients.client_socket`.
 
     A shared node has that socket only while its host was given no port, so it is also reached as its processes reach it.
     """

@@ -2,7 +2,7 @@
 
 A write that would change nothing is a linearizable read, which needs no log entry and no fsync. The local state only
 says whether to try that read. It is itself the answer only where a transaction would accept it: on a sole member
-without `take_over`, for an object without a TTL (see `server.local_reads.TransactionReader`).
+without `take_over`, for an object without a TTL (see `server.clients.local_reads.TransactionReader`).
 
 A removal by name is never replaced, because an undo must know of it even if it found nothing.
 

@@ -1,6 +1,6 @@
 """Ends the plain reads of an embedded node that is cut off from its cluster, and so may be arbitrarily far behind.
 
-The node decides (`server.waiting.cut_off`), and stops answering from its caches and in the caller's thread. So only the
+The node decides (`server.reports.waiting.cut_off`), and stops answering from its caches and in the caller's thread. So only the
 reads that become requests need this check. A process that does not run the node asks it, at most once a second while it
 is in contact.
 """

@@ -1,4 +1,4 @@
-"""How a dict finds its items in the cache of an embedded node (`kv.answer_cache`).
+"""How a dict finds its items in the cache of an embedded node (`kv.reads.answer_cache`).
 
 All dicts of one name share a table, whatever their value types. A cell has the stored data, which each read decodes
 into a new copy. If that is a short JSON scalar, which is immutable, the cell has the decoded value too. The second

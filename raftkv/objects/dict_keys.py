@@ -12,7 +12,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from raftkv.errors import InvalidArguments, InvalidRequest
-from raftkv.kv.size_limits import MAX_NAME_BYTES
+from raftkv.kv.limits.size_limits import MAX_NAME_BYTES
 from raftkv.objects.values import tagged_json
 from raftkv.objects.values.value_parts import plain_scalar
 from raftkv.support.dates import date, datetime

@@ -4,7 +4,7 @@ from typing import Final
 
 from raftkv.client.command import AnyCommand
 from raftkv.errors import InvalidRequest
-from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_WRITE_BYTES
+from raftkv.kv.limits.size_limits import MAX_ARGUMENTS, MAX_WRITE_BYTES
 
 _FRAME_ARGUMENTS: Final = 8
 """Number of arguments that the client adds to a request."""

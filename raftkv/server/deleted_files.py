@@ -14,8 +14,8 @@ from typing import Any, Final
 from raftkv.errors import DiskFull, StorageError
 from raftkv.node.repair.startup import is_only_voter
 from raftkv.node.replica.replica import Replica
-from raftkv.server.runtime import EventLoopRuntime
-from raftkv.server.settings import NodeSettings
+from raftkv.server.config.settings import NodeSettings
+from raftkv.server.runtime.runtime import EventLoopRuntime
 from raftkv.storage.damaged import STATE_PATH
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.state.directory import StateDirectory

@@ -21,17 +21,17 @@ from raftkv.errors import Corrupt, DirectoryInUse, InvalidRequest, InvalidSettin
 from raftkv.kv.acl.users import DEFAULT, READ_ONLY_DEFAULT, SUMMARY, USERS, Summary, UserTable
 from raftkv.kv.cluster_settings import SETTINGS_ROW
 from raftkv.kv.coordination.rows import prefix_end
-from raftkv.kv.encoding import CONFIGURATION_ROW
 from raftkv.kv.replies import Failure
-from raftkv.kv.store import Store, Writes
+from raftkv.kv.rows.encoding import CONFIGURATION_ROW
+from raftkv.kv.rows.store import Store, Writes
 from raftkv.node.assembly import NodeAssembly
 from raftkv.node.repair.startup import is_only_voter
 from raftkv.node.router.users.directory import KnownUsers
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, HardState, Member, SnapshotMeta
-from raftkv.server.client_listener import ClientServer
+from raftkv.server.clients.client_listener import ClientServer
+from raftkv.server.config.settings import NodeSettings
 from raftkv.server.recovery.survivor import SurvivorData, copy_of_node, open_survivor
-from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage import users_file
 from raftkv.storage.damaged import STATE_PATH

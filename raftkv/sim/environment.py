@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from raftkv.kv.deferral import ENTRY_LOAD
+from raftkv.kv.apply.deferral import ENTRY_LOAD
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.node.membership.autopilot import AutopilotSettings
 from raftkv.node.replica.interfaces import ReplicaSettings

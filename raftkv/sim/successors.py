@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from raftkv.kv.deferral import ENTRY_LOAD
+from raftkv.kv.apply.deferral import ENTRY_LOAD
 from raftkv.kv.restore import begin_restored_state
 from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.raft.membership import encode_configuration

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 
 from raftkv.errors import CannotListen
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 
 Probe = Callable[[], str | None]
 """Returns what is wrong, or None."""

@@ -35,7 +35,7 @@ from raftkv.codec.frames import FrameDecoder
 from raftkv.codec.handshake import MAX_HANDSHAKE_BYTES, Hello
 from raftkv.errors import ProtocolError
 from raftkv.net.addresses import Address
-from raftkv.server.tls import NodeTls
+from raftkv.server.encryption.tls import NodeTls
 from raftkv.support.polling import wait_for_event
 
 Pair = tuple[str, str]

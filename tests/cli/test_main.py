@@ -39,7 +39,7 @@ def test_the_module_is_the_command(module: str) -> None:
 @pytest.mark.parametrize("command", ["get", "status", "health", "member"])
 def test_a_short_command_loads_only_the_client(command: str) -> None:
     """Imports take nearly all of its time."""
-    heavy = ["raftkv.kv", "raftkv.server.settings", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop"]
+    heavy = ["raftkv.kv", "raftkv.server.config.settings", "raftkv.sim", "rich", "rocksdict", "structlog", "uvloop"]
     heavy += ["asyncio", "hashlib", "json", "logging", "shutil", "ssl", "tomllib"]
     code = (
         f"import sys, raftkv_cli.main as m; m.main.commands[{command!r}]\n"

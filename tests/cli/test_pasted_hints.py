@@ -16,10 +16,10 @@ from raftkv.testing import Cluster
 from raftkv_cli.config.server_option import server_option
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
+from tests.admin.history.commands import run
+from tests.admin.history.interruption import interrupted
+from tests.admin.history.values import mistake
 from tests.e2e.redis_data import running_redis
-from tests.history.commands import run
-from tests.history.interruption import interrupted
-from tests.history.values import mistake
 
 pytestmark = pytest.mark.long
 

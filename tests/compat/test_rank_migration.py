@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.kv.encoding import RANKS_ROW
+from raftkv.kv.rows.encoding import RANKS_ROW
 from raftkv.sim.checkers.ranks import check_indexes
 from raftkv.storage.state.rocksdb import RocksEngine
 from tests.compat.nodes import NodeProcess, wait_until

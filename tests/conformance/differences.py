@@ -10,9 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftkv.kv.commands.table import SPECS, find_spec
-from raftkv.kv.encoding import HASH, SET, SORTED_SET
 from raftkv.kv.rdb.format import Content, decode_dump
 from raftkv.kv.rdb.stream_format import RDB_TYPES, StreamContent, decode_stream_dump
+from raftkv.kv.rows.encoding import HASH, SET, SORTED_SET
 from tests.conformance.wire import Wire
 from tests.kv.commands.floats import near
 
@@ -126,12 +126,12 @@ COUNTS_AS_CHANGE: Final = ("flushall", "flushdb", "swapdb")
 """In raftkv these also trigger WATCH for missing keys, so they are not sent while any client is watching."""
 
 _OF_THE_NODE: Final = (
-    "reports on the node or configures it: tests/router/commands/test_dispatch_against_redis.py compares it"
+    "reports on the node or configures it: tests/node/router/commands/test_dispatch_against_redis.py compares it"
 )
 _MESSAGES: Final = (
-    "pushes to other connections, and counts per node: tests/router/test_two_clients_against_redis.py compares it"
+    "pushes to other connections, and counts per node: tests/node/router/test_two_clients_against_redis.py compares it"
 )
-_SCRIPTS: Final = "random arguments are not Lua: tests/lua/test_against_redis.py"
+_SCRIPTS: Final = "random arguments are not Lua: tests/server/lua/test_against_redis.py"
 
 
 def _each(*names: str, reason: str) -> dict[str, str]:
@@ -169,7 +169,7 @@ NOT_SENT: Final[dict[str, str]] = {
         reason="Redis has none",
     ),
     **_each(*(name for name, spec in SPECS.items() if spec.group == "coordination"), reason="Redis has none"),
-    **_each("quit reset", reason="resets the connection: tests/router/commands/test_dispatch.py"),
+    **_each("quit reset", reason="resets the connection: tests/node/router/commands/test_dispatch.py"),
 }
 """The commands that the random sequences omit, with the reason and the test that covers them."""
 

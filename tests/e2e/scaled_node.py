@@ -18,10 +18,11 @@ from pathlib import Path, PurePath
 from msgspec import structs
 
 from raftkv.backup.history import archive, keeper
-from raftkv.kv import script_cache, sessions
+from raftkv.kv import sessions
 from raftkv.kv.coordination import hash_feeds, history
-from raftkv.kv.databases import Space
+from raftkv.kv.rows.databases import Space
 from raftkv.kv.state_machine import KvMachine
+from raftkv.kv.stored_scripts import script_cache
 from raftkv.node.router.frontend import blocked_clients
 from raftkv.server.lua import process
 from raftkv.server.startup import data_directory

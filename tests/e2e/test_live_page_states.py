@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.server.http import AdminServer
+from raftkv.server.admin_port.http import AdminServer
 from tests.e2e.browser import open_tab
-from tests.server.http_pages import ANYWHERE, pages
+from tests.server.admin_port.http_pages import ANYWHERE, pages
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.long

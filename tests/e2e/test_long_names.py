@@ -5,8 +5,8 @@ from click.testing import CliRunner
 
 import raftkv
 from raftkv_cli.main import main
+from tests.admin.history.commands import position, run
 from tests.e2e.redis_data import contents, running_redis
-from tests.history.commands import position, run
 from tests.kv.long_names import fill, long_data
 from tests.objects.conftest import node_at
 

@@ -8,7 +8,7 @@ import raftkv
 from raftkv.admin.peer_ports import PeerPorts
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.e2e.cluster import Cluster
-from tests.shards.commands import run
+from tests.node.shards.commands import run
 
 
 @pytest.mark.long

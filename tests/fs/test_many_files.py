@@ -156,6 +156,6 @@ def test_an_embedded_node_of_one_member_is_read_without_requests(node, fs, monke
     fs.pipe("/file", b"data")
     monkeypatch.setattr(raftkv.fs.store, "_send", None)
     assert (near.exists("/file"), near.cat("/file")) == (True, b"data")
-    monkeypatch.setattr("raftkv.server.local_reads.TransactionReader.is_current", lambda _: False)
+    monkeypatch.setattr("raftkv.server.clients.local_reads.TransactionReader.is_current", lambda _: False)
     with pytest.raises(TypeError):
         near.exists("/file")

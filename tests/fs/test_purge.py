@@ -3,7 +3,7 @@
 import pytest
 
 import raftkv
-from tests.history.commands import run
+from tests.admin.history.commands import run
 from tests.objects.conftest import make_node as make_node
 
 pytestmark = pytest.mark.long

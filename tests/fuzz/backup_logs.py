@@ -11,7 +11,7 @@ from raftkv.backup.history.spans import Record
 from raftkv.backup.stores.moved import decode_moves
 from raftkv.codec.envelope import wrap
 from raftkv.errors import BackupError
-from raftkv.server.overrides import decode_note
+from raftkv.server.config.overrides import decode_note
 from tests.backup.samples import source_of
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target

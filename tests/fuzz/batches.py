@@ -17,7 +17,7 @@ from raftkv.kv.state_machine import KvMachine
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 from tests.fuzz.values import SESSION, commands
-from tests.router.memory_store import MemoryRows
+from tests.node.router.memory_store import MemoryRows
 
 STAMP_MS = 1_700_000_000_000
 _FIRST = encode_batch(

@@ -2,7 +2,6 @@
 
 from msgspec.structs import replace
 
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.format import Content, decode_dump, encode_dump
 from raftkv.kv.rdb.stream_format import (
@@ -15,6 +14,7 @@ from raftkv.kv.rdb.stream_format import (
     encode_stream_dump,
 )
 from raftkv.kv.replies import CommandError
+from raftkv.kv.rows.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

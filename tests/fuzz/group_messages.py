@@ -6,7 +6,7 @@ from raftkv.codec.group_messages import GroupMessage, decode_group_message, enco
 from raftkv.errors import ProtocolError
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
-from tests.shards.services import splitting
+from tests.node.shards.services import splitting
 
 
 def decode(data: bytes) -> GroupMessage | None:

@@ -1,8 +1,8 @@
 """Fuzzes RAFTKV.EXPECT inside a transaction. An input is its arguments, separated by spaces."""
 
+from raftkv.kv.algorithms.fingerprint import fingerprint
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.execute import INTERNAL_ERROR
-from raftkv.kv.fingerprint import fingerprint
 from raftkv.kv.replies import OK, CommandError
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target

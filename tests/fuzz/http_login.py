@@ -2,7 +2,7 @@
 
 import base64
 
-from raftkv.server import http
+from raftkv.server.admin_port import http
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
 

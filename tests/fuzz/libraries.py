@@ -2,9 +2,9 @@
 
 from contextlib import suppress
 
-from raftkv.kv import library_format
 from raftkv.kv.rdb.format import with_footer
 from raftkv.kv.replies import CommandError
+from raftkv.kv.stored_scripts import library_format
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
 

@@ -11,7 +11,7 @@ from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_l
 from raftkv.kv.replies import CommandError, Failure
 from tests.fuzz.checks import bounded, expect, splits
 from tests.fuzz.target import Target
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 SMALL = RequestLimits(max_arguments=12, max_bulk_bytes=4097, max_request_bytes=48 * 1024, max_line_bytes=1024)
 MOST_LOOKED_AT = 30

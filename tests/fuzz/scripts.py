@@ -3,8 +3,8 @@
 from raftkv.kv.replies import CommandError, Failure
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
-from tests.lua.inline import shared_process
-from tests.lua.rig import Rig
+from tests.server.lua.inline import shared_process
+from tests.server.lua.rig import Rig
 
 _READERS = (
     "cjson.encode_invalid_numbers(true) return cjson.encode(cjson.decode(ARGV[1]))",

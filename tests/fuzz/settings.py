@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv.support.text.toml import parse_toml
 from raftkv_cli.config.file_check import checked
 from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType

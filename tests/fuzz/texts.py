@@ -9,7 +9,7 @@ from pathlib import Path
 from raftkv.admin.servers import client_settings
 from raftkv.errors import InvalidSettings
 from raftkv.raft.types import Member
-from raftkv.server.settings import Address, NodeSettings, parse_cluster
+from raftkv.server.config.settings import Address, NodeSettings, parse_cluster
 from raftkv.storage.identity import cluster_id
 from raftkv.support.text.passwords import MAX_SECRET_BYTES, read_secret
 from raftkv_cli.devcluster.registry import read_state

@@ -4,7 +4,7 @@ from itertools import permutations
 
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 
 def run(data: bytes) -> None:

@@ -7,8 +7,8 @@ import re
 from functools import cache
 
 from raftkv.kv.replies import Failure
-from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import ScriptAborted
+from raftkv.kv.stored_scripts.script_cache import sha1_of
 from raftkv.server.lua.process import LuaProcess
 from tests.fuzz.checks import expect
 from tests.fuzz.target import Target

@@ -45,7 +45,7 @@ from raftkv.raft.messages import (
 from raftkv.raft.types import Configuration, Entry, EntryKind, Member, SnapshotMeta, TermConfirmation
 from tests.fuzz.checks import bounded, expect
 from tests.fuzz.target import Target
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 _FOR_THE_ROUTER = (ForwardWrites, WritesRefused, ReadIndexRequest, ReadIndexResponse, ReadsRefused, Publish)
 SESSION = bytes(range(16))

@@ -60,7 +60,7 @@ def check_backup(day):
 
 
 def _check_export(day, source, keys):
-    """An export replays the backups of all groups. tests/shards restores and resumes them."""
+    """An export replays the backups of all groups. tests/node/shards restores and resumes them."""
     exported = set(re.findall(r'"key":"([^"]+)"', _succeed(day, "backup", "export", *source)))
     if lost := [key for key in keys if key not in exported]:
         raise Finding(f"an export of the backup lacks {len(lost)} acknowledged writes, such as {lost[-1]}")

@@ -1,8 +1,8 @@
 """A command that fails after half of its work."""
 
 from raftkv.kv.commands import strings
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply
+from raftkv.kv.state.keyspace import Changes
 
 
 def buggy(self: strings.IncrementBy, changes: Changes) -> Reply:

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from raftkv.kv.repeated_reads import RepeatedReads
+from raftkv.kv.state.repeated_reads import RepeatedReads
 
 _READS = """
 hgetall h#; hkeys h#; hvals h#; smembers s#; sdiff s#; sinter s#; sunion s1 s2; lrange l# 0 -1; lrange l# 1 1

@@ -1,6 +1,6 @@
 """Hashes with fields that have expired and are not deleted yet."""
 
-from raftkv.kv.expiry import MAX_PER_BATCH
+from raftkv.kv.apply.expiry import MAX_PER_BATCH
 from tests.kv.driver import Driver
 from tests.objects.driven_node import UNPACKED
 

@@ -7,8 +7,8 @@ import random
 import sys
 from pathlib import Path
 
+from raftkv.kv.rows.store import Store
 from raftkv.kv.sessions import Limits
-from raftkv.kv.store import Store
 from raftkv.storage.state.rocksdb import RocksStore
 from tests.kv.driver import START_MS, Driver, Request, empty_store, group, rows_of
 

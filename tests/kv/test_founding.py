@@ -2,7 +2,7 @@
 
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.state_machine import KvMachine
-from tests.router.memory_store import MemoryRows
+from tests.node.router.memory_store import MemoryRows
 
 
 def foundings(configuration, *versions):

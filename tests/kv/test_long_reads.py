@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.keyspace import Keyspace
-from raftkv.kv.metered_keyspace import MeteredKeyspace
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
+from raftkv.kv.state.keyspace import Keyspace
+from raftkv.kv.state.metered_keyspace import MeteredKeyspace
 from raftkv.storage.state.rocksdb import RocksStore, RocksView
 from tests.kv.driver import Driver, arguments
 

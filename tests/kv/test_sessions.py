@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import Corrupt
-from raftkv.kv.encoding import replies_key, session_key
 from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.kv.rows.encoding import replies_key, session_key
 from raftkv.kv.sessions import FORGOTTEN, LIMITS, Limits
 from raftkv.kv.state_machine import KvMachine, SessionBatchReplies
 from tests.kv.driver import SESSION, START_MS, Driver, batch, empty_store, group, rows_of

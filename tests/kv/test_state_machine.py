@@ -11,11 +11,11 @@ from raftkv.kv.batch import Batch, SessionBatch, encode_batch
 from raftkv.kv.commands import strings
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import encode_commands, parse_request
-from raftkv.kv.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, STRING, header, value_key
-from raftkv.kv.keyspace import STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.replies import OK, CommandError, Failure, Reply, Simple, fail
+from raftkv.kv.rows.encoding import CONFIGURATION_ROW, MAX_MS, STATE_ROW, STRING, header, value_key
+from raftkv.kv.rows.store import Ranges, Writes
+from raftkv.kv.state.keyspace import STEPS_PER_SLICE, Changes, Keyspace
 from raftkv.kv.state_machine import ApplyPhase, KvMachine, read_position
-from raftkv.kv.store import Ranges, Writes
 from raftkv.kv.versions import MACHINE_VERSION, v1_rules
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore

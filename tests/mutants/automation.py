@@ -10,7 +10,7 @@ from raftkv.codec import meeting
 from raftkv.errors import Unavailable
 from raftkv.objects.syncobj import SyncObj
 from raftkv.server import topology
-from raftkv.server.status import StatusReporter
+from raftkv.server.reports.status import StatusReporter
 from tests.automation import rules
 from tests.automation.scenarios import SCENARIOS
 from tests.automation.shell import Installation

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tests.continuous.simulation.checker import Violation
+from tests.backup.continuous.simulation.checker import Violation
 from tests.mutants.mutant import BASELINE_EXAMPLES, Finding
 
 

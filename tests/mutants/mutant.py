@@ -27,7 +27,7 @@ from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Violation
 from tests.fuzz import engine
 from tests.fuzz.targets import TARGETS
-from tests.router.cluster import Cluster, random_schedule
+from tests.node.router.cluster import Cluster, random_schedule
 from tests.sim.one_seed import run_seed
 
 MAX_EXAMPLES = 500

@@ -21,10 +21,11 @@ from raftkv.node.router import connection
 from raftkv.node.router.consistency import Freshness, Level
 from raftkv.raft.node import Raft
 from raftkv.raft.old_copy import OldCopy
-from raftkv.server import peer_transport, server, topology, wiring
+from raftkv.server import server, topology, wiring
 from raftkv.server.backup.move import BackupMove
 from raftkv.server.backup.service import BackupService
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
+from raftkv.server.peers import peer_transport
 from raftkv.server.startup import data_directory, decision, existing_cluster, founding, join, restore_guard
 from raftkv.storage import start_record
 from raftkv_cli.commands import bootstrap as bootstrap_command

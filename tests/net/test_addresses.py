@@ -8,11 +8,11 @@ import pytest
 
 from raftkv.net import addresses
 from raftkv.net.addresses import reach
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.config.settings import Address, NodeSettings
 from raftkv.server.startup import join
 from raftkv.server.startup.join import inquire
 from tests.server.conftest import Run
-from tests.server.peer_doubles import SECRET, Node, close, facts
+from tests.server.peers.peer_doubles import SECRET, Node, close, facts
 
 
 def test_a_node_is_found_behind_the_second_address_of_a_name(monkeypatch: pytest.MonkeyPatch) -> None:

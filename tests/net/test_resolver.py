@@ -13,9 +13,9 @@ from raftkv.client.direct import DirectConnection, Unreachable
 from raftkv.client.url import Address
 from raftkv.net import addresses, resolver
 from raftkv.net.resolver import RESOLVER
-from raftkv.server import settings
-from raftkv.server.sockets import own_addresses, resolve_own
-from tests.server.peer_doubles import Node, close, facts
+from raftkv.server.config import settings
+from raftkv.server.network.sockets import own_addresses, resolve_own
+from tests.server.peers.peer_doubles import Node, close, facts
 
 
 class NameServer:

@@ -10,7 +10,7 @@ from raftkv.node.shutdown import DRAIN_TIMEOUT_MS, HANDOVER_TIMEOUT_MS, TRANSFER
 from raftkv.raft import Role
 from raftkv.server.backup.uploader import FINISH_S
 from raftkv.server.server import CLOSE_STORAGE_SECONDS
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 CLIENTS = range(2, 12)
 

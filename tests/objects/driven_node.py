@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from raftkv import ReplicatedDict, Unavailable
 from raftkv.client.embedded import EmbeddedNode
 from raftkv.objects.dict_keys import to_field
-from raftkv.server.local_reads import LocalReader
+from raftkv.server.clients.local_reads import LocalReader
 from raftkv.storage.state.write_back import WriteBackStore
 from tests.kv.driver import Driver, empty_store
 

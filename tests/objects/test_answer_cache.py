@@ -11,14 +11,14 @@ import msgspec
 import pytest
 
 from raftkv import ReplicatedDict, Unavailable, Undecodable
-from raftkv.kv import answer_cache
-from raftkv.kv.expiry import MAX_PER_BATCH
+from raftkv.kv.apply.expiry import MAX_PER_BATCH
+from raftkv.kv.reads import answer_cache
 from raftkv.objects.dict_keys import sought_field, to_field
 from raftkv.objects.values.json_values import JsonValues
-from raftkv.server import local_reads
+from raftkv.server.clients import local_reads
 from tests.kv.driver import Driver
+from tests.kv.shards import machines
 from tests.objects.driven_node import UNPACKED, DrivenNode
-from tests.shards import machines
 
 
 @contextmanager

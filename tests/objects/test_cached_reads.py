@@ -15,12 +15,12 @@ import pytest
 
 import raftkv
 from raftkv import ReplicatedDict, aio
-from raftkv.kv import answer_cache
+from raftkv.kv.reads import answer_cache
 from raftkv.net.loopback import HOST, Ports
 from raftkv.objects.dict_keys import to_field, to_key
-from raftkv.server import local_reads
+from raftkv.server.clients import local_reads
 from raftkv.testing import Cluster
-from tests.history.commands import position, run
+from tests.admin.history.commands import position, run
 from tests.objects.conftest import DEADLINE_SECONDS, eventually, in_node, node_at
 from tests.objects.driven_node import UNPACKED, DrivenNode
 

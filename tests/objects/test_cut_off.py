@@ -10,7 +10,7 @@ import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedSet, Unavailable, aio
 from raftkv.net.loopback import HOST, Ports
 from raftkv.objects.machine import contact
-from raftkv.server import waiting
+from raftkv.server.reports import waiting
 from raftkv.testing import Cluster
 from tests.objects.conftest import DEADLINE_SECONDS, eventually, node_at
 

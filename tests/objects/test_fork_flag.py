@@ -9,7 +9,7 @@ import pytest
 
 from raftkv import Unavailable
 from raftkv.objects import dictionary
-from raftkv.server.local_reads import LocalReader
+from raftkv.server.clients.local_reads import LocalReader
 from raftkv.support import forks
 from tests.objects.driven_node import DrivenNode
 

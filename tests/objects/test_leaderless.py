@@ -4,7 +4,7 @@ import pytest
 
 from raftkv import ReplicatedDict, Unavailable
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.leaderless import WithoutExpired
+from raftkv.kv.reads.leaderless import WithoutExpired
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.kv.driver import Driver, arguments
 from tests.objects.conftest import DEADLINE_SECONDS, eventually

@@ -9,7 +9,7 @@ import pytest
 import raftkv
 from raftkv import Node, ReplicatedDict
 from raftkv.node.replica.replica import Replica
-from raftkv.server.local_reads import NOT_LOCAL, LocalReader
+from raftkv.server.clients.local_reads import NOT_LOCAL, LocalReader
 from tests.kv.driver import Driver
 from tests.objects.conftest import MakeNode
 

@@ -14,7 +14,7 @@ import raftkv
 from raftkv import ReplicatedDict, ReplicatedList, ReplicatedQueue, ReplicatedSet, aio
 from raftkv.client.channel import pool_of
 from raftkv.objects import current_reads
-from raftkv.server.local_reads import TransactionReader
+from raftkv.server.clients.local_reads import TransactionReader
 from raftkv.testing import Cluster
 from tests.objects.conftest import node_at
 from tests.waiting import DEADLINE_SECONDS, wait_until

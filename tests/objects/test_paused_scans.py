@@ -10,7 +10,7 @@ import pytest
 from raftkv import ReplicatedDict, Unavailable
 from raftkv.errors import StateDamaged
 from raftkv.objects import dict_views
-from raftkv.server import local_reads, paused_scans
+from raftkv.server.clients import local_reads, paused_scans
 from tests.objects.driven_node import DrivenNode
 
 KEYS = {f"k{number}" for number in range(1_100)}

@@ -19,18 +19,20 @@ class Area:
 
 
 AREAS = {
-    "raft": Area(("raftkv/raft/*.py",), ("tests/raft", "tests/replica", "tests/repair", "tests/membership")),
+    "raft": Area(
+        ("raftkv/raft/*.py",), ("tests/raft", "tests/node/replica", "tests/node/repair", "tests/node/membership")
+    ),
     "replica": Area(
         ("raftkv/node/replica/*.py",),
-        ("tests/replica", "tests/repair", "tests/node", "tests/membership", "tests/router"),
+        ("tests/node/replica", "tests/node/repair", "tests/node", "tests/node/membership", "tests/node/router"),
     ),
-    "start": Area(("raftkv/server/startup/decision.py",), ("tests/server/test_start_decision.py",)),
+    "start": Area(("raftkv/server/startup/decision.py",), ("tests/server/startup/test_start_decision.py",)),
     "recovery": Area(
         (
             "raftkv/admin/recovery/decision.py",
             "raftkv/server/recovery/lost_voters.py",
             "raftkv/storage/repair_rules.py",
         ),
-        ("tests/recovery", "tests/storage/test_recovery_rules.py", "tests/storage/wal", "tests/repair"),
+        ("tests/server/recovery", "tests/storage/test_recovery_rules.py", "tests/storage/wal", "tests/node/repair"),
     ),
 }

@@ -9,14 +9,15 @@ from click.testing import CliRunner
 
 from raftkv import ReplicatedDict
 from raftkv.errors import RaftkvError, ReplyError, Unavailable
-from raftkv.server import deleted_files, next_start
+from raftkv.server import deleted_files
+from raftkv.server.reports import next_start
 from raftkv.server.startup import data_directory
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.missing_files import missing_state_files
 from raftkv.storage.state.rocksdb import RocksStore
 from raftkv.storage.wal.wal import Wal, WalSettings
 from raftkv_cli.main import main
-from tests.objects.sites import eventually, serves, site_at
+from tests.embedded.sites import eventually, serves, site_at
 from tests.storage.deletions import DELETIONS, delete_files, delete_logs, empty, remove
 
 SMALL_SEGMENTS = WalSettings(segment_bytes=1 << 20)

@@ -10,15 +10,15 @@ import pytest
 
 from raftkv.codec.frames import Stream, encode_frame
 from raftkv.codec.handshake import KIND_HANDSHAKE, KIND_MESSAGE
-from raftkv.server.http import AdminServer
-from raftkv.server.settings import Address
+from raftkv.server.admin_port.http import AdminServer
+from raftkv.server.config.settings import Address
 from tests.fuzz.engine import changed, corpus
 from tests.fuzz.targets import TARGETS
+from tests.server.admin_port.http_pages import ANYWHERE, ask, get, pages
+from tests.server.clients.listeners import bulk, connect, request, start
+from tests.server.clients.sink import Sink
 from tests.server.conftest import Run
-from tests.server.http_pages import ANYWHERE, ask, get, pages
-from tests.server.listeners import bulk, connect, request, start
-from tests.server.peer_doubles import Node, Stranger, chunk, close, cluster, facts
-from tests.server.sink import Sink
+from tests.server.peers.peer_doubles import Node, Stranger, chunk, close, cluster, facts
 
 CHANGES = 3
 """How many changed inputs there are for each that is sent as it is."""

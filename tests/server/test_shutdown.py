@@ -5,8 +5,8 @@ import gc
 from pathlib import Path
 
 from raftkv.net.loopback import HOST, Ports
+from raftkv.server.config.settings import Address, NodeSettings
 from raftkv.server.server import Server
-from raftkv.server.settings import Address, NodeSettings
 
 
 def test_shutdown_during_a_search_for_moved_members_logs_no_error(tmp_path: Path) -> None:

@@ -40,34 +40,34 @@ EXEMPTIONS = {
         "tests/raft/test_log.py::test_a_snapshot_replaces_entries_that_are_not_written_yet"
     ),
     "node/replica/compaction.py: _reclaim_after_sweep: erase_deleted": (
-        "tests/shards/test_directories.py::test_the_state_shrinks_after_the_sweep"
+        "tests/node/shards/test_directories.py::test_the_state_shrinks_after_the_sweep"
     ),
     "node/replica/origin.py: _before_install: set_aside": (
-        "tests/replica/test_origin.py::test_an_unrelated_snapshot_sets_the_data_aside"
+        "tests/node/replica/test_origin.py::test_an_unrelated_snapshot_sets_the_data_aside"
     ),
     "node/replica/snapshot_transfer.py: _created: discard": (
-        "tests/replica/test_snapshot_transfer.py::test_a_checkpoint_that_is_being_made_of_a_wrong_state_is_not_kept_either"
+        "tests/node/replica/test_snapshot_transfer.py::test_a_checkpoint_that_is_being_made_of_a_wrong_state_is_not_kept_either"
     ),
     "node/repair/fork.py: record_intent: replace_file": (
-        "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
+        "tests/node/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
     ),
     "node/repair/fork.py: finish_fork: replace_identity": (
-        "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
+        "tests/node/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
     ),
     "node/repair/fork.py: finish_fork: unlink": (
-        "tests/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
+        "tests/node/shards/test_fork.py::test_a_fork_survives_a_fault_in_every_disk_operation"
     ),
     "node/repair/fork.py: _forget_log_positions: store_history": (
-        "tests/shards/test_fork.py::test_an_old_copy_is_still_one_after_its_fork"
+        "tests/node/shards/test_fork.py::test_an_old_copy_is_still_one_after_its_fork"
     ),
     "node/repair/log_repair.py: skip_to_applied: compact_to": (
-        "tests/repair/test_log_repair.py::test_entry_that_a_voter_applied_is_compacted_without_a_leader"
+        "tests/node/repair/test_log_repair.py::test_entry_that_a_voter_applied_is_compacted_without_a_leader"
     ),
     "node/repair/log_repair.py: _truncate: truncate_at_corruption": (
-        "tests/repair/test_log_repair.py::test_entry_that_the_leader_never_had_is_left_to_the_leader"
+        "tests/node/repair/test_log_repair.py::test_entry_that_the_leader_never_had_is_left_to_the_leader"
     ),
     "node/repair/startup.py: discard_covered_entries: reset_to": (
-        "tests/repair/test_startup.py::test_a_corrupt_log_that_the_state_supersedes_needs_no_repair"
+        "tests/node/repair/test_startup.py::test_a_corrupt_log_that_the_state_supersedes_needs_no_repair"
     ),
 }
 """The places that need an operator's command, a split or a rare coincidence, each with the test that covers it."""

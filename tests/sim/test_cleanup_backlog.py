@@ -4,7 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftkv.kv import expiry, index_sweep, state_machine
+from raftkv.kv import state_machine
+from raftkv.kv.apply import expiry, index_sweep
 from raftkv.kv.coordination import expiry as timers
 from raftkv.sim.cluster import Run
 from raftkv.sim.faults.plan import PlanSubset

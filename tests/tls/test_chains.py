@@ -12,8 +12,8 @@ from structlog.testing import capture_logs
 
 from raftkv.errors import InvalidSettings
 from raftkv.net.loopback import Ports
-from raftkv.server import reload
-from raftkv.server.tls import NodeTls
+from raftkv.server.config import reload
+from raftkv.server.encryption.tls import NodeTls
 from raftkv.tls.authority import Credentials
 from raftkv_cli.polling import wait_until
 from tests.tls.certificates import settings_for, write_certificates

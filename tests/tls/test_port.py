@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftkv.server import tls_port
-from raftkv.server.tls import NodeTls
-from raftkv.server.tls_port import TlsPort, dial_peer
+from raftkv.server.encryption.tls import NodeTls
+from raftkv.server.network import tls_port
+from raftkv.server.network.tls_port import TlsPort, dial_peer
 from tests.tls.certificates import settings_for, write_certificates
 
 HOST = "127.0.0.1"

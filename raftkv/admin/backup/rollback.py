@@ -32,8 +32,8 @@ from raftkv.backup.restore.replay import Replay, header_of
 from raftkv.backup.restore.source import select
 from raftkv.backup.stores.location import Location, no_warning
 from raftkv.errors import BackupError
+from raftkv.kv.rows.store import Store
 from raftkv.kv.state_machine import KvMachine, read_position
-from raftkv.kv.store import Store
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration
 from raftkv.support.slots import HOME

@@ -14,7 +14,7 @@ from raftkv.backup.history.protocol import COMMAND
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable, Uncertain
 from raftkv.fs.purge import await_deleted_content
-from raftkv.kv.databases import DATABASES
+from raftkv.kv.rows.databases import DATABASES
 from raftkv.objects.machine.purge import purge_machines
 from raftkv.support.polling import poll
 

@@ -15,7 +15,7 @@ from raftkv.codec.operator_requests import BackupEnd, Describe, Description, Rea
 from raftkv.codec.recovery import BackupChoice
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings, RaftkvError, Unavailable, Uncertain
 from raftkv.raft.types import NodeId
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv.support.slots import HOME
 
 READ_BACKUP_S: Final = 600.0

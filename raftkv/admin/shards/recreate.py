@@ -24,9 +24,9 @@ from raftkv.backup.full.unpack import Target, restore
 from raftkv.backup.stores.location import locate
 from raftkv.kv.acl.users import SUMMARY, USERS
 from raftkv.kv.cluster_settings import SETTINGS_ROW
-from raftkv.kv.encoding import FOUNDING_ROW, OFFSETS_ROW, ORDERED, STATE_ROW
 from raftkv.kv.founding import FOUNDING_BYTES
 from raftkv.kv.notifications.flags import FLAGS_ROW
+from raftkv.kv.rows.encoding import FOUNDING_ROW, OFFSETS_ROW, ORDERED, STATE_ROW
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, encode_state
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.support.slots import HOME

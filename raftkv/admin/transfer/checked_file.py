@@ -28,9 +28,9 @@ from raftkv.kv.algorithms.floats import parse_score
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.command import MAX_KEY_BYTES
 from raftkv.kv.coordination import registry
-from raftkv.kv.databases import DATABASES
+from raftkv.kv.limits.size_limits import MAX_VALUE_BYTES
 from raftkv.kv.rdb.stream_format import StreamContent
-from raftkv.kv.size_limits import MAX_VALUE_BYTES
+from raftkv.kv.rows.databases import DATABASES
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES
 from raftkv.kv.types.stream import LEAST_ID, parse_id
 

@@ -14,7 +14,7 @@ from raftkv.client.direct import Argument
 from raftkv.client.pipeline import any_command
 from raftkv.client.replies import as_is
 from raftkv.errors import InvalidRequest, InvalidSettings, RaftkvError, ReplyError
-from raftkv.kv.size_limits import MAX_VALUE_BYTES
+from raftkv.kv.limits.size_limits import MAX_VALUE_BYTES
 
 Request = tuple[Argument, ...]
 

@@ -15,7 +15,7 @@ from raftkv.admin.transfer.json_stream import JsonStream
 from raftkv.admin.transfer.other_inputs import describe_content
 from raftkv.admin.transfer.rdb_file import SIGNATURE, read_rdb
 from raftkv.admin.transfer.records import BadFile, Item
-from raftkv.kv.size_limits import MAX_VALUE_BYTES
+from raftkv.kv.limits.size_limits import MAX_VALUE_BYTES
 
 _TEXT_READERS: Final[dict[str, Callable[[IO[str]], Iterator[Item]]]] = {
     "jsonl": read_lines,

@@ -11,9 +11,9 @@ from raftkv.client import Client
 from raftkv.client.command import write
 from raftkv.client.replies import as_is
 from raftkv.errors import RaftkvError
-from raftkv.kv import libraries
-from raftkv.kv.library_format import library_name
 from raftkv.kv.replies import CommandError
+from raftkv.kv.stored_scripts import libraries
+from raftkv.kv.stored_scripts.library_format import library_name
 
 
 def sources_by_name(listing: Sequence[Any]) -> dict[bytes, bytes]:

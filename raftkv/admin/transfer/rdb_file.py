@@ -24,12 +24,12 @@ from raftkv.admin.transfer.other_inputs import use_server
 from raftkv.admin.transfer.rdb_notes import ONE_SHARD, field_notes
 from raftkv.admin.transfer.rdb_old_types import OLD_TYPES
 from raftkv.admin.transfer.records import BadFile, Element, Item, Library, Note, Record, Unsupported, in_parts
-from raftkv.kv.encoding import HASH, SORTED_SET, TYPE_NAMES
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.format import REDIS_TYPES, VALKEY_TYPES, WITH_TTLS, Reader, refuse, uncounted
 from raftkv.kv.rdb.stream_format import RDB_TYPES as STREAM_TYPES
 from raftkv.kv.rdb.stream_format import encode_stream_dump, read_stream
 from raftkv.kv.replies import CommandError
+from raftkv.kv.rows.encoding import HASH, SORTED_SET, TYPE_NAMES
 from raftkv.kv.types.stream import format_id
 from raftkv.kv.versions import MACHINE_VERSION
 

@@ -7,8 +7,8 @@ import io
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from raftkv.kv.encoding import HASH, SORTED_SET
 from raftkv.kv.rdb.format import Reader, refuse
+from raftkv.kv.rows.encoding import HASH, SORTED_SET
 
 _SPECIAL_SCORES: Final = {253: b"nan", 254: b"inf", 255: b"-inf"}
 _LONG_LENGTH, _END = 254, 255

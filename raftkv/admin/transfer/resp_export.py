@@ -15,7 +15,7 @@ from raftkv.admin.transfer.resp_streams import stream_requests
 from raftkv.admin.transfer.snapshot import KeyFilter, Snapshot, keyspace_of, records_of
 from raftkv.admin.transfer.write_commands import collection_commands, set_command
 from raftkv.client.replies import encode_request
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.state.keyspace import Keyspace
 
 
 class RespExport:

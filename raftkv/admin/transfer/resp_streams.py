@@ -13,8 +13,8 @@ from raftkv.admin.transfer.records import Record
 from raftkv.admin.transfer.snapshot import stream_parts
 from raftkv.admin.transfer.stream_steps import Step, claim, empty_stream, with_placeholders
 from raftkv.admin.transfer.write_commands import collection_commands
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.rdb.stream_format import Delivered
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Stream, entries, find, format_id
 from raftkv.kv.types.stream_groups import Group, all_consumers, all_groups, consumer_at, pending
 

@@ -15,9 +15,11 @@ from raftkv.admin.transfer.records import REGISTRY, Element, Record, in_parts
 from raftkv.backup.full.manifest import Source
 from raftkv.errors import UnknownFormat
 from raftkv.kv.coordination import registry
-from raftkv.kv.cost_limits import LONG_BYTES
-from raftkv.kv.databases import DATABASES, SPACES
-from raftkv.kv.encoding import (
+from raftkv.kv.limits.cost_limits import LONG_BYTES
+from raftkv.kv.rdb.stream_dump import group_content
+from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
+from raftkv.kv.rows.databases import DATABASES, SPACES
+from raftkv.kv.rows.encoding import (
     CHUNKED_STRING,
     ELEMENTS,
     HASH,
@@ -30,10 +32,8 @@ from raftkv.kv.encoding import (
     TYPE_NAMES,
     decode_value,
 )
-from raftkv.kv.keyspace import Keyspace
-from raftkv.kv.rdb.stream_dump import group_content
-from raftkv.kv.rdb.stream_format import StreamContent, encode_stream_dump
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.state_machine import read_position
 from raftkv.kv.types import hash_set, hash_ttl, stream, zset
 from raftkv.kv.types.collection import Collection, decode_collection

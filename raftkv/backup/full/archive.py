@@ -29,9 +29,9 @@ from raftkv.backup.full.manifest import (
 from raftkv.backup.full.pages import DATA_FILE, decode_page, frame, unframe
 from raftkv.backup.stores.location import Location, MissingBucket, reported
 from raftkv.errors import BackupError, StorageError
-from raftkv.kv.encoding import STATE_ROW
+from raftkv.kv.rows.encoding import STATE_ROW
+from raftkv.kv.rows.store import Store
 from raftkv.kv.state_machine import decode_position
-from raftkv.kv.store import Store
 from raftkv.kv.versions import MACHINE_VERSION
 
 SCHEDULED_NAME: Final = re.compile(r".+-(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3})Z-(?P<cluster_id>[0-9a-f]{8})")

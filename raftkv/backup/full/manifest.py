@@ -15,10 +15,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from raftkv import __version__
 from raftkv.codec.origin import MAX_INCARNATIONS, Origin, origin_of
 from raftkv.errors import BackupError
-from raftkv.kv.encoding import FOUNDING_ROW
+from raftkv.kv.rows.encoding import FOUNDING_ROW
+from raftkv.kv.rows.store import Rows
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.state_machine import read_position
-from raftkv.kv.store import Rows
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration, Incarnation
 from raftkv.storage.identity import Identity

@@ -14,7 +14,7 @@ import msgspec
 
 from raftkv.backup.full.encryption import Cipher
 from raftkv.errors import BackupError
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.store import Rows
 
 DATA_FILE: Final = "data.bin"
 

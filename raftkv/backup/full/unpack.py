@@ -24,9 +24,9 @@ from raftkv.backup.full.archive import Progress, no_progress
 from raftkv.backup.full.manifest import Source, describe_state
 from raftkv.errors import BackupError, Busy
 from raftkv.kv.restore import begin_restored_state, highest_number
+from raftkv.kv.rows.store import Ranges, Rows, Store, Writes
 from raftkv.kv.shards.steps import RECOVERED, RESTORED
 from raftkv.kv.state_machine import KvMachine, Position
-from raftkv.kv.store import Ranges, Rows, Store, Writes
 from raftkv.node.repair.startup import snapshot_meta_of
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration, HardState, Member, SnapshotMeta

@@ -38,8 +38,8 @@ from raftkv.backup.history.protocol import (
 from raftkv.backup.history.replay import Undone
 from raftkv.backup.history.selection import DIRECTORIES, FILES, Matcher
 from raftkv.backup.history.values import Rebuilt, Version, Versions
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import (
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.rows.encoding import (
     CHUNKED_STRING,
     HASH,
     HASH_BYTES,
@@ -52,7 +52,7 @@ from raftkv.kv.encoding import (
     Value,
     decode_value,
 )
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.types import stream
 
 STEP_ELEMENTS = 2_000

@@ -13,8 +13,8 @@ from msgspec import Struct
 from raftkv.backup.history.protocol import REPLACE_FILE_ADVICE, Data, FileChange, Item, KeyChange, PlanRewind, Words
 from raftkv.backup.history.replay import Undone
 from raftkv.backup.history.selection import DIRECTORIES, FILE_JOURNAL, FILES, Matcher, file_location
-from raftkv.kv.encoding import HASH, LIST
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.rows.encoding import HASH, LIST
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import items, value_of
 from raftkv.kv.types.list import between

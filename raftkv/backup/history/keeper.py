@@ -21,8 +21,8 @@ from raftkv.backup.history.protocol import decode_request
 from raftkv.backup.history.spans import Record, Span
 from raftkv.codec.status import HistoryReport
 from raftkv.errors import Busy, InvalidRequest, RaftkvError, Unavailable
+from raftkv.kv.rows.store import Rows
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Rows
 from raftkv.node.replica.disk_space import HEADROOM_BYTES
 from raftkv.node.replica.replica import Replica
 from raftkv.raft.types import Entry

@@ -17,9 +17,9 @@ from raftkv.backup.history.selection import DIRECTORIES, Matcher
 from raftkv.kv.command import Command
 from raftkv.kv.commands import databases, generic, hash_combined, hashes, lists, sets, sorted_sets
 from raftkv.kv.commands.in_database import unwrapped
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import STREAM, Value, decode_header, visible_type
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.rows.encoding import STREAM, Value, decode_header, visible_type
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 MAX_EXPIRY_COPIES = 16
 """Keys that a mistaken TTL has deleted at more different times than this are left alone, if they were written before."""

@@ -5,9 +5,9 @@ from typing import Final
 
 from raftkv.backup.history.protocol import KeyChange, Selection
 from raftkv.backup.history.selection import Matcher
-from raftkv.kv.encoding import TYPE_NAMES, Value
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.rows.encoding import TYPE_NAMES, Value
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.support.slots import SLOTS, routing_slot
 
 _REASON: Final = "a split has moved it to another group; get its old value from `raftkv backup create --at`"

@@ -34,12 +34,12 @@ from raftkv.backup.history.replay import Past, Replayer, Undone
 from raftkv.backup.history.spans import Span
 from raftkv.codec.origin import origin_of
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
-from raftkv.kv.encoding import FOUNDING_ROW, HASH
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import CommandError
+from raftkv.kv.rows.encoding import FOUNDING_ROW, HASH
+from raftkv.kv.rows.store import View
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.state_machine import read_position
-from raftkv.kv.store import View
 from raftkv.kv.types.hash_set import items
 from raftkv.kv.types.hash_ttl import is_expired
 from raftkv.raft.membership import decode_configuration

@@ -24,9 +24,9 @@ from raftkv.kv.commands import (
     strings,
 )
 from raftkv.kv.commands.v1 import lock_scripts
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.rdb.stream_format import GroupContent
+from raftkv.kv.rows.encoding import HASH, LIST, SET, SORTED_SET, STREAM, STRING, Value
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.stream import LEAST_ID, Id
 from raftkv.kv.types.zset import ByMember, ByRank, ByScore
 

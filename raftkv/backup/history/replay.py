@@ -32,11 +32,11 @@ from raftkv.kv.commands.hashes import DeleteFields, SetFields
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.scripting import Eval
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.rows.store import Rows, Store
 from raftkv.kv.shards.state import ShardState
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Rows, Store
 from raftkv.raft.types import EntryKind
 
 

@@ -8,10 +8,10 @@ from typing import NamedTuple, TypeVar, cast
 from raftkv.backup.history.later import Written
 from raftkv.backup.history.protocol import Edit, Element, Elements, Words
 from raftkv.backup.history.removals import Removed
-from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STREAM, STRING, TYPE_NAMES, Value
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.rdb.stream_dump import group_content
 from raftkv.kv.rdb.stream_format import GroupContent, StreamContent, encode_stream_dump
+from raftkv.kv.rows.encoding import HASH, LIST, SORTED_SET, STREAM, STRING, TYPE_NAMES, Value
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.types import hash_set, hash_ttl, stream, zset
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.list import between

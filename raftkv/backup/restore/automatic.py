@@ -40,7 +40,7 @@ from raftkv.backup.restore.replay import Replay, emptiness_of
 from raftkv.backup.restore.source import select
 from raftkv.backup.stores.location import Location, existing, reported
 from raftkv.errors import BackupError
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.store import Rows
 
 _RUNBOOK: Final = 'follow "Restore" in docs/operations/backup.md'
 _SHARDED: Final = f"the backup is of a sharded cluster; {_RUNBOOK}"

@@ -39,7 +39,7 @@ from raftkv.backup.restore.automatic import check_single_node, find_newest, publ
 from raftkv.backup.restore.replay import Replay
 from raftkv.backup.stores.location import Location, existing
 from raftkv.errors import BackupError, Fenced
-from raftkv.kv.store import Rows, Store
+from raftkv.kv.rows.store import Rows, Store
 from raftkv.support import polling
 
 ATTEMPTS: Final = 3

@@ -9,8 +9,8 @@ from raftkv.kv.acl import rules, users
 from raftkv.kv.acl.users import DEFAULT, OPEN_DEFAULT, SUMMARY, USERS, User
 from raftkv.kv.command import Read, Write
 from raftkv.kv.coordination import leases, task_profiles, task_records, tasks
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 MAX_USERS: Final = 1_000
 MAX_NAME_BYTES: Final = 256

@@ -16,9 +16,9 @@ from typing import Final
 from msgspec import Struct, structs
 
 from raftkv.kv.coordination.rows import Table, prefix_end, signal
-from raftkv.kv.encoding import ORDERED
 from raftkv.kv.key_access import READ_WRITE
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.rows.encoding import ORDERED
+from raftkv.kv.state.keyspace import Keyspace
 
 DEFAULT: Final = b"default"
 OWNER: Final = b""

@@ -10,4 +10,8 @@ Modules:
     trigonometry
                sine, cosine and arcsine that do not depend on the platform
     decimals   exact sums for INCRBYFLOAT and HINCRBYFLOAT
+    fingerprint
+               the hash of a reply, for RAFTKV.EXPECT
+    msgpack_depth
+               checks nesting depth without recursion
 """

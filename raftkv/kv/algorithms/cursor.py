@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.arguments import SYNTAX_ERROR, integer
-from raftkv.kv.encoding import HASH_BYTES
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.rows.encoding import HASH_BYTES
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.hash_set import rows_of
 

@@ -18,8 +18,8 @@ from typing import Final
 
 from xxhash import xxh3_64_intdigest
 
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.hash_set import name_of, rows_at, rows_of
 

@@ -19,10 +19,10 @@ from raftkv.kv.command import Command, Read, Trait, Write
 from raftkv.kv.commands.declaration import NO_KEYS, TWO_KEYS, Family
 from raftkv.kv.commands.lists import ListMove, ListPop, ListPopFirst, parse_pop_first, parse_side
 from raftkv.kv.commands.sorted_sets import POP_LIMIT_NOTE, PopFromFirst, PopMembers, parse_pop_from_first
-from raftkv.kv.encoding import LIST, SORTED_SET
 from raftkv.kv.key_events import EventClass, Events, Outcome
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, Reply, fail
+from raftkv.kv.rows.encoding import LIST, SORTED_SET
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.list import MAX_LIST_STEPS
 
 FAMILY: Final = Family("list")

@@ -32,10 +32,10 @@ from raftkv.kv.commands.streams import (
     entry_reply_at,
     keys_after_streams,
 )
-from raftkv.kv.encoding import STREAM
 from raftkv.kv.key_events import Event, EventClass, Events, Outcome
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Named, Reply, fail, reply_bytes
+from raftkv.kv.rows.encoding import STREAM
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.stream import (
     GREATEST_ID,
     LEAST_ID,
@@ -83,7 +83,7 @@ FAMILY: Final = Family("stream")
 MAX_DELIVERED: Final = 10_000
 """The most entries that one command delivers. The next read continues from there."""
 _STEPS_PER_ENTRY: Final = 15
-"""Steps (`kv.cost_limits`) charged for delivering one entry."""
+"""Steps (`kv.limits.cost_limits`) charged for delivering one entry."""
 
 _Read = Annotated[int, Meta(ge=UNKNOWN, le=INT64_MAX)]
 _Count = Annotated[int, Meta(ge=0, le=INT64_MAX)]

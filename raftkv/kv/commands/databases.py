@@ -1,4 +1,4 @@
-"""The commands that concern two databases: MOVE, COPY with DB, and SWAPDB. `kv.databases` describes the rows.
+"""The commands that concern two databases: MOVE, COPY with DB, and SWAPDB. `kv.rows.databases` describes the rows.
 
 A collection's elements are stored with their database, so MOVE copies them, as COPY does.
 """
@@ -12,10 +12,10 @@ from raftkv.kv.command import Command, Spec, Write
 from raftkv.kv.commands.declaration import NO_KEYS, TWO_KEYS, build_spec
 from raftkv.kv.commands.generic import Copy, SwapDatabase
 from raftkv.kv.commands.in_database import Database
-from raftkv.kv.databases import DATABASES
 from raftkv.kv.key_events import Event, EventClass, Events, Outcome
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.state.keyspace import ELEMENTS_PER_COMMAND, Changes
 
 _SAME: Final = "source and destination objects are the same"
 

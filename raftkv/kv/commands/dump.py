@@ -15,15 +15,15 @@ from raftkv.kv.commands.hashes import SetFields
 from raftkv.kv.commands.lists import ListPush
 from raftkv.kv.commands.sets import AddMembers
 from raftkv.kv.commands.strings import MAX_STRING_BYTES
-from raftkv.kv.cost_limits import MAX_STEPS
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STATE_LAYOUT, STATE_ROW, STREAM, STRING, Value
 from raftkv.kv.key_events import EventClass, Events, Outcome
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.limits.cost_limits import MAX_STEPS
+from raftkv.kv.limits.size_limits import SIZE_LIMITS
 from raftkv.kv.rdb.format import Content, decode_dump, encode_dump
 from raftkv.kv.rdb.stream_dump import stream_content, write_stream
 from raftkv.kv.rdb.stream_format import StreamContent, decode_stream_dump, encode_stream_dump, is_stream_dump
 from raftkv.kv.replies import OK, Reply, fail
-from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.rows.encoding import HASH, LIST, SET, SORTED_SET, STATE_LAYOUT, STATE_ROW, STREAM, STRING, Value
+from raftkv.kv.state.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import check_names, live_fields, members
 from raftkv.kv.types.hash_ttl import set_field_expiry

@@ -26,8 +26,8 @@ from raftkv.kv.commands.declaration import TWO_KEYS, Family
 from raftkv.kv.commands.sorted_sets import AddMembers, parse_add_options
 from raftkv.kv.key_access import READ, WRITE, KeyQuery, Keys
 from raftkv.kv.key_events import EventClass, Events, Outcome
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Reply, fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.zset import ByScore, range_elements, score_of, sorted_set, store_charged
 

@@ -12,10 +12,10 @@ from raftkv.kv.arguments import invalid_expiry, parse_integer, printable
 from raftkv.kv.command import MAX_REPLY_BYTES, Command, Trait, Write
 from raftkv.kv.commands import hashes
 from raftkv.kv.commands.declaration import Family
-from raftkv.kv.encoding import HASH
 from raftkv.kv.key_events import Event, EventClass, Events, Outcome
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.rows.encoding import HASH
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.collection import Collection
 from raftkv.kv.types.hash_set import check_names, put_fields, remove_present, value_of
 from raftkv.kv.types.hash_ttl import due_ms, is_expired, persist_fields, set_field_expiry

@@ -23,8 +23,8 @@ from raftkv.kv.commands.hashes import ExpireFields, open_for_writing
 from raftkv.kv.commands.local_wait import LocalWait, Natural, number, options
 from raftkv.kv.coordination import hash_feeds
 from raftkv.kv.key_events import EventClass, Events, Outcome
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Reply, fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.hash_set import check_names, put_named, value_of
 from raftkv.kv.types.hash_ttl import persist_fields
 

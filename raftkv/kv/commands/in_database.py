@@ -12,9 +12,9 @@ from msgspec import Meta, structs
 
 from raftkv.kv.command import Command, Read, Write
 from raftkv.kv.commands.blocking import Blocking
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import Reply
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 Database = Annotated[int, Meta(ge=0, lt=DATABASES)]
 

@@ -10,9 +10,9 @@ from typing import ClassVar, Final
 from raftkv.kv.arguments import SYNTAX_ERROR, integer
 from raftkv.kv.command import Command, Read
 from raftkv.kv.commands.declaration import TWO_KEYS, Family
-from raftkv.kv.encoding import STRING
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.rows.encoding import STRING
+from raftkv.kv.state.keyspace import Keyspace
 
 FAMILY: Final = Family("string")
 

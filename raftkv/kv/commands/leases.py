@@ -19,8 +19,8 @@ from raftkv.kv.commands.declaration import COORDINATION, Family
 from raftkv.kv.commands.local_wait import Natural, bounded, number, options
 from raftkv.kv.coordination import expiry, leases, timers
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -10,8 +10,8 @@ from raftkv.errors import InvariantBroken
 from raftkv.kv.arguments import INT64_MAX, parse_integer
 from raftkv.kv.command import Read
 from raftkv.kv.commands.blocking import Blocking
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.state.keyspace import Changes
 
 Natural = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 

@@ -25,8 +25,8 @@ from raftkv.kv.commands.leases import lease_id
 from raftkv.kv.commands.local_wait import LocalWait, Natural, bounded, number, options
 from raftkv.kv.coordination import locks
 from raftkv.kv.key_access import KeyQuery, Keys
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -7,10 +7,10 @@ from msgspec import Meta
 
 from raftkv.kv.command import Command, Write
 from raftkv.kv.commands.declaration import parse_unchanged
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.notifications.flags import FLAGS_ROW, canonical
 from raftkv.kv.notifications.recorder import Recorder
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.state.keyspace import Changes
 
 PARAMETER: Final = "notify-keyspace-events"
 

@@ -35,8 +35,8 @@ from raftkv.kv.coordination import history, registry
 from raftkv.kv.coordination.registry import Metadata, Revision
 from raftkv.kv.coordination.rows import prefix_end
 from raftkv.kv.key_access import READ, WRITE, Keys
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Pushes, Reply, fail, reply_bytes
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -16,8 +16,8 @@ from raftkv.kv.coordination import schedules
 from raftkv.kv.coordination.schedules import Declaration
 from raftkv.kv.coordination.task_records import MAX_NAME_BYTES
 from raftkv.kv.key_access import Keys
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.state.keyspace import Changes
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -31,9 +31,9 @@ from raftkv.kv.batch import SessionBatch
 from raftkv.kv.command import Command, Kind, Spec, Trait, Write
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.declaration import NO_KEYS, build_spec
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply, data_bytes, fail
 from raftkv.kv.sessions import FORGOTTEN, SESSION_BYTES, SessionChanges
+from raftkv.kv.state.keyspace import Changes
 
 _MAY_QUOTE_PASSWORD: Final = re.compile(
     r"(, with args beginning with: ).*|(^unknown subcommand '[^<>]*[<>]).*(?='\. Try)", re.DOTALL

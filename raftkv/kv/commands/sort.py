@@ -19,12 +19,12 @@ from raftkv.kv.algorithms.sorting import sorted_in_runs
 from raftkv.kv.arguments import INT64_MAX, INT64_MIN, SYNTAX_ERROR, integer
 from raftkv.kv.command import MAX_KEY_BYTES, MAX_REPLY_BYTES, Command, Read, Trait, Write
 from raftkv.kv.commands.declaration import Family
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from raftkv.kv.key_access import READ, WRITE, KeyQuery, Keys
 from raftkv.kv.key_events import EventClass, Events, Outcome
-from raftkv.kv.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
-from raftkv.kv.keyspace_values import WRONG_TYPE
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.rows.encoding import HASH, LIST, SET, SORTED_SET, STRING
+from raftkv.kv.state.keyspace import ELEMENTS_PER_COMMAND, Changes, Keyspace
+from raftkv.kv.state.keyspace_values import WRONG_TYPE
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.hash_set import members, value_of
 from raftkv.kv.types.hash_ttl import is_expired

@@ -32,8 +32,8 @@ from raftkv.kv.coordination import task_limits, task_records, tasks
 from raftkv.kv.coordination.task_dependencies import MAX_PARENTS
 from raftkv.kv.coordination.task_records import Duration, Name, Options
 from raftkv.kv.key_access import READ, KeyQuery, Keys, every_key
-from raftkv.kv.keyspace import ROW_STEPS, Changes
 from raftkv.kv.replies import CommandError, Reply, fail
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -20,8 +20,8 @@ from raftkv.kv.commands.tasks import MAX_CLAIM, claim, parse_queues_and_names
 from raftkv.kv.coordination import task_lanes, task_namespaces, task_profiles, tasks
 from raftkv.kv.coordination.task_records import MAX_NAME_BYTES, Name
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import Reply, fail
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -52,8 +52,8 @@ from raftkv.kv.commands.local_wait import LocalWait, Natural, bounded, number, o
 from raftkv.kv.coordination import leases, task_lanes, task_namespaces, task_records, tasks
 from raftkv.kv.coordination.task_records import Duration, Name, State, Task
 from raftkv.kv.key_access import KeyQuery, Keys, every_key
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, OK, Reply, fail
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 FAMILY: Final = Family(COORDINATION)
 

@@ -2,8 +2,8 @@
 
 * No other command runs between the commands of a transaction, on any replica.
 * If a watched key has changed in any way since its revision was read, nothing is applied. A key that was created and
-  deleted again has changed. So has a missing key of which that is no longer known (`kv.deletions`).
-* A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.cost_limits`)
+  deleted again has changed. So has a missing key of which that is no longer known (`kv.state.deletions`).
+* A failed command does not undo the others, as in Redis. But a transaction that exceeds its budget (`kv.limits.cost_limits`)
   is rolled back completely. So is one that has no room for the reply to a write, which may hold a popped value, or that
   writes after a read whose reply was omitted, because that write may remove the value.
 * Transactions do not nest.
@@ -33,8 +33,8 @@ from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.in_database import Database
 from raftkv.kv.execute import apply_one
 from raftkv.kv.key_access import KeyQuery, Keys
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply, fail, reply_bytes
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.versions import MACHINE_VERSION
 
 # MULTI and EXEC

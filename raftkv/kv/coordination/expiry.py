@@ -18,7 +18,7 @@ from raftkv.kv.coordination import (
     tasks,
     timers,
 )
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.state.keyspace import Changes
 
 MAX_ROWS_PER_BATCH: Final = 5_000
 """No further timer fires in a batch once this many rows have changed, beyond its debt. A machine rule."""

@@ -16,10 +16,10 @@ from msgspec import Struct
 
 from raftkv.kv.coordination import timers
 from raftkv.kv.coordination.rows import HASH_CHANGES, HASH_FEEDS, Table, counter, increment, prefix_end, signal, u64
-from raftkv.kv.encoding import FEEDS_ROW, HASH, HASH_BYTES
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.encoding import FEEDS_ROW, HASH, HASH_BYTES
+from raftkv.kv.rows.store import Rows
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types import packed
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 

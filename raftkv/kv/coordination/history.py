@@ -13,8 +13,8 @@ from msgspec import Struct
 from xxhash import xxh3_64_intdigest
 
 from raftkv.kv.coordination.rows import HISTORY, HISTORY_EXTENT, HISTORY_GAP, Table, prefix_end, signal, u64
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 MAX_EVENTS: Final = 100_000
 MAX_BYTES: Final = 64 << 20

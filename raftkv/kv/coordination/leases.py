@@ -10,8 +10,8 @@ from msgspec import Struct
 from raftkv.kv.coordination import timers
 from raftkv.kv.coordination.rows import ATTACHMENTS, LEASES, Table, counter, increment, prefix_end, u64
 from raftkv.kv.coordination.timers import Clock
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 MIN_TTL_MS: Final = 100
 MAX_TTL_MS: Final = 365 * 86_400_000

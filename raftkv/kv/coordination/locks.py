@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from raftkv.kv.coordination import leases
 from raftkv.kv.coordination.rows import LOCK_REQUESTS, LOCKS, Table, counter, increment, prefix_end, signal, u64
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 MAX_NAME_BYTES: Final = 1 << 10
 MAX_VALUE_BYTES: Final = 4 << 10

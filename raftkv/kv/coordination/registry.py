@@ -16,8 +16,8 @@ from msgspec import Struct
 from raftkv.kv.coordination import history, leases
 from raftkv.kv.coordination.history import Event
 from raftkv.kv.coordination.rows import REGISTRY_KEYS, REGISTRY_VALUES, Table, prefix_end
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 MAX_KEY_BYTES: Final = 1 << 10
 MAX_VALUE_BYTES: Final = 1 << 20

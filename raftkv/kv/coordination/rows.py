@@ -43,8 +43,8 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import StateDamaged
-from raftkv.kv.encoding import ORDERED
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.rows.encoding import ORDERED
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 COUNTERS: Final = ORDERED + b"#"
 CLOCKS: Final = ORDERED + b"c"

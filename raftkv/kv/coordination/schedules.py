@@ -18,7 +18,7 @@ from msgspec import Struct
 from raftkv.kv.coordination import task_namespaces
 from raftkv.kv.coordination.rows import Table
 from raftkv.kv.coordination.task_namespaces import SHARED, Namespace
-from raftkv.kv.keyspace import ROW_STEPS, Changes
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes
 
 REMOVED_AFTER_MS: Final = 3_600_000
 """A schedule that is neither declared nor fired for this long is forgotten, if a worker knows its task."""

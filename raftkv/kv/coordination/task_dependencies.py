@@ -22,7 +22,7 @@ from raftkv.kv.coordination.rows import Table
 from raftkv.kv.coordination.task_namespaces import SHARED, Namespace, rows_of, with_code
 from raftkv.kv.coordination.task_records import TABLE, State, Task, find, indexed, store
 from raftkv.kv.coordination.timers import Clock
-from raftkv.kv.keyspace import ROW_STEPS, Changes
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes
 
 MAX_PARENTS: Final = 10_000
 EDGES_PER_TIMER: Final = 1_000

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from raftkv.kv.coordination.rows import Table, prefix_end, signal, u64
 from raftkv.kv.coordination.task_namespaces import Namespace, rows_of
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 
 class Level(Struct, array_like=True):

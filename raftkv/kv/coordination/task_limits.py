@@ -25,7 +25,7 @@ from raftkv.kv.coordination import leases, task_lanes, task_namespaces, timers
 from raftkv.kv.coordination.rows import Table, prefix_end, u64
 from raftkv.kv.coordination.task_namespaces import SHARED, Namespace, rows_of, with_code
 from raftkv.kv.coordination.timers import Clock
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 MAX_LIMIT: Final = 1_000
 """It also bounds how many waiting tasks one change admits. A machine rule."""

@@ -13,9 +13,9 @@ from typing import Final
 
 from raftkv.kv.coordination import rows
 from raftkv.kv.coordination.rows import prefix_end
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import ORDERED
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.rows.encoding import ORDERED
+from raftkv.kv.state.keyspace import Keyspace
 
 _SHARED_CODE: Final = 255
 

@@ -20,8 +20,8 @@ from msgspec import Struct, msgpack
 from raftkv.kv.coordination import leases, rows, task_lanes, task_namespaces
 from raftkv.kv.coordination.rows import Table, prefix_end, u64
 from raftkv.kv.coordination.task_namespaces import SHARED, Namespace
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 
 ID_BYTES: Final = 32
 MAX_PER_QUEUE: Final = 8

@@ -10,7 +10,7 @@ from raftkv.kv.coordination import task_namespaces
 from raftkv.kv.coordination.rows import Table
 from raftkv.kv.coordination.task_limits import Limit
 from raftkv.kv.coordination.task_namespaces import OF_DATABASE, SHARED, Namespace
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 MAX_NAME_BYTES: Final = 200
 """For ids and for the names of queues, tasks and schedules. Their rows stay too short to be charged to the budget, so

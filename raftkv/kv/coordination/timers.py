@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import Struct, msgpack, structs
 
 from raftkv.kv.coordination.rows import CLOCKS, TIMERS, Table, prefix_end, u64
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.state.keyspace import Changes, Keyspace
 
 TICK_MS: Final = 500
 MAX_STEP_MS: Final = 1_000

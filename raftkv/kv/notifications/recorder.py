@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator
 from typing import Protocol, cast
 
 from raftkv.kv.command import Command
-from raftkv.kv.encoding import HEADER, HEADER_BYTES, STRING, Value, visible_type
 from raftkv.kv.key_events import Event, EventClass, Outcome, Written
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.notifications import flags
 from raftkv.kv.replies import Reply
+from raftkv.kv.rows.encoding import HEADER, HEADER_BYTES, STRING, Value, visible_type
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.collection import decode_collection
 
 Message = tuple[bytes, bytes]
@@ -59,7 +59,7 @@ class Recorder:
         self._record(changes, database, _merged(preludes, command.events(outcome)))
 
     def expired(self, changes: Changes) -> None:
-        """Record the events of `kv.expiry.delete_due`, which has made all changes so far."""
+        """Record the events of `kv.apply.expiry.delete_due`, which has made all changes so far."""
         events: list[Event] = []
         for database, key, before, after in _written(changes):
             if before is None:

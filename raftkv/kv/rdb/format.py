@@ -24,10 +24,10 @@ from msgspec import Struct
 
 from raftkv.kv.algorithms.floats import parse_score
 from raftkv.kv.arguments import parse_integer
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET, STRING
+from raftkv.kv.limits.size_limits import SIZE_LIMITS
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.replies import fail
-from raftkv.kv.size_limits import SIZE_LIMITS
+from raftkv.kv.rows.encoding import HASH, LIST, SET, SORTED_SET, STRING
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.kv.versions.rules import RULES
 
@@ -57,7 +57,7 @@ _EXPANDED_SHIFT: Final = 8
 MAX_LZF_TOKENS: Final = SIZE_LIMITS.lzf_tokens
 """The most LZF tokens in one value, at the newest version. Text has one token per 4 to 7 bytes."""
 _TOKENS_SHIFT: Final = 2
-"""Decoding 2**2 LZF tokens is one step (`kv.cost_limits`)."""
+"""Decoding 2**2 LZF tokens is one step (`kv.limits.cost_limits`)."""
 
 
 class Content(Struct, frozen=True):

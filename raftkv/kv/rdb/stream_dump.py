@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.rdb.stream_format import ConsumerContent, Delivered, GroupContent, StreamContent
 from raftkv.kv.replies import fail
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Fields, Id, Stream, append, entries, find, open_stream, save
 from raftkv.kv.types.stream_groups import (
     Group,

@@ -50,7 +50,7 @@ _WORDS_OF_ENTRY: Final = 3
 """The flags and the two parts of the ID."""
 _WORDS_AT_ONCE: Final = 1024
 _STEPS_PER_WORD: Final = 2
-"""Steps (`kv.cost_limits`) charged for decoding and processing one listpack item, here called a word."""
+"""Steps (`kv.limits.cost_limits`) charged for decoding and processing one listpack item, here called a word."""
 _LONGEST_NUMBER: Final = 20
 _LONG_STRING_HEADER: Final = 5
 """The bytes before a string of 4,096 bytes or more in a listpack."""

@@ -30,13 +30,13 @@ from msgspec import Struct
 from xxhash import xxh3_128
 
 from raftkv.errors import InvariantBroken, ProtocolError
+from raftkv.kv.apply.deferral import count_applied
 from raftkv.kv.batch import Batch, ScriptMessage, SessionBatch
 from raftkv.kv.commands.sessions import SessionCommand
 from raftkv.kv.commands.table import decode_applied
-from raftkv.kv.deferral import count_applied
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Reply, data_bytes, decode_replies, encode_replies
 from raftkv.kv.sessions import SessionBatchReplies, SessionChanges
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.zset_bounds_cache import Bounds
 
 MAX_EFFECT_BYTES: Final = 16 << 20

@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from raftkv.kv.commands.functions import CallFunction
-from raftkv.kv.libraries import Function
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.stored_scripts.libraries import Function
 
 MAX_RECORD_BYTES: Final = 33 << 20
 """The most bytes in the arguments of the calls and the messages of one command's scripts, and likewise in their results.

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from raftkv.kv.command import Write
 from raftkv.kv.commands.functions import LoadLibraries, NewLibrary, StoreLibraries
 from raftkv.kv.commands.scripting import without_shebang
-from raftkv.kv.libraries import check_limits, sha_of, size_of
-from raftkv.kv.library_format import decode_libraries, library_name
 from raftkv.kv.replies import CommandError, Failure, Reply, fail
 from raftkv.kv.scripts.interpreter import Interpreter
+from raftkv.kv.stored_scripts.libraries import check_limits, sha_of, size_of
+from raftkv.kv.stored_scripts.library_format import decode_libraries, library_name
 
 
 def load(request: LoadLibraries, interpreter: Interpreter, apply: Callable[[Write], Reply]) -> Reply:

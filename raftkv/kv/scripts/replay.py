@@ -7,7 +7,7 @@ differs between the two states.
 Invariants:
 
 - A script without a fitting record has no effect, and neither has the transaction around it. The command is deferred
-  (`kv.deferral`), so it is submitted again and gets a new dry run. A wrong dry run thus never causes a wrong state.
+  (`kv.apply.deferral`), so it is submitted again and gets a new dry run. A wrong dry run thus never causes a wrong state.
 - An aborted script has no effect, and neither has the transaction around it. Its error is the reply.
 - A script that raises an error keeps the effects of its earlier calls, as in Redis.
 - A script's messages are published only if its effects are kept.
@@ -19,7 +19,6 @@ import msgspec
 from xxhash import xxh3_128
 
 from raftkv.errors import ProtocolError
-from raftkv.kv import libraries, script_cache
 from raftkv.kv.batch import ScriptMessage, ScriptRecord
 from raftkv.kv.command import Read, Write
 from raftkv.kv.command_codec import stop_at_unknown
@@ -27,8 +26,9 @@ from raftkv.kv.commands import families
 from raftkv.kv.commands.functions import NO_FUNCTION, CallFunction, LoadLibraries
 from raftkv.kv.commands.scripting import NO_SCRIPT, Eval, Mode, StaleDryRun, declared_flags
 from raftkv.kv.execute import Misrouted, apply_one
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Failure, Reply, decode_replies, encode_one_reply
+from raftkv.kv.state.keyspace import Changes
+from raftkv.kv.stored_scripts import libraries, script_cache
 
 _MAX_INLINE_BYTES: Final = 4 << 10
 """An entry with more bytes of calls is applied in a worker thread from the start. This affects scheduling only."""

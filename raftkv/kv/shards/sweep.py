@@ -8,7 +8,7 @@ All numbers here are machine rules.
 
 from typing import Final
 
-from raftkv.kv.encoding import HASH_BYTES
+from raftkv.kv.rows.encoding import HASH_BYTES
 from raftkv.kv.shards.ownership import ShardedChanges
 from raftkv.support.slots import routing_slot
 

@@ -3,14 +3,14 @@
 from raftkv.errors import InvalidRequest
 from raftkv.kv.coordination import hash_feeds, timers
 from raftkv.kv.coordination.rows import CLOCKS, HOME_TABLES, HOME_TABLES_OF_VERSION_8, TIMERS
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.encoding import CLIENT_SESSIONS, FOUNDING_ROW, NODE_SESSIONS
 from raftkv.kv.founding import founding_id
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.rows.encoding import CLIENT_SESSIONS, FOUNDING_ROW, NODE_SESSIONS
 from raftkv.kv.shards import sweep
 from raftkv.kv.shards.ownership import ShardedChanges
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, encode_state
 from raftkv.kv.shards.steps import Context, Step
+from raftkv.kv.state.keyspace import Changes
 
 
 def apply_step(step: Step, before: ShardState | None, changes: Changes, founding: bytes) -> None:

@@ -9,10 +9,10 @@ from typing import Final
 from msgspec import Struct
 
 from raftkv.kv.coordination.rows import HOME_TABLES
-from raftkv.kv.databases import SPACES, SWAPS_ROW, placements
-from raftkv.kv.encoding import CHUNKED_STRING, HASH_BYTES, HEADER_BYTES, STRING, decode_header, decode_value
+from raftkv.kv.rows.databases import SPACES, SWAPS_ROW, placements
+from raftkv.kv.rows.encoding import CHUNKED_STRING, HASH_BYTES, HEADER_BYTES, STRING, decode_header, decode_value
+from raftkv.kv.rows.store import Rows
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
-from raftkv.kv.store import Rows
 from raftkv.kv.types import chunked_string
 from raftkv.kv.types.collection import decode_collection, prefix_end
 from raftkv.support.slots import HOME_SLOT, SLOTS, routing_slot

@@ -13,6 +13,7 @@ Modules:
     zset                the members of sorted sets, and their ranges
     long_members        the members of sorted sets that are too long for a row key
     rank_index          the counted B-tree that finds ranks in large sorted sets
+    rank_migration      builds that tree for the sorted sets that version 1 wrote
     zset_bounds_cache   cached first and last rows of sorted sets, for skipping tombstones
     stream              stream entries and IDs
     stream_groups       consumer groups and pending entries

@@ -17,9 +17,9 @@ Only entries of version 6 or later write this form. `Keyspace.value`, `string` a
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, Protocol
 
-from raftkv.kv.cost_limits import LONG_BYTES, Budget
-from raftkv.kv.encoding import CHUNKED_STRING, raise_truncated
-from raftkv.kv.store import Writes
+from raftkv.kv.limits.cost_limits import LONG_BYTES, Budget
+from raftkv.kv.rows.encoding import CHUNKED_STRING, raise_truncated
+from raftkv.kv.rows.store import Writes
 from raftkv.kv.types.collection import VALUE_ROW, Collection
 
 
@@ -42,7 +42,7 @@ _FEW_CHUNKS: Final = 4
 Until then they are deleted one by one, because a range deletion empties the store's caches."""
 
 _DELETED_CHUNK_BYTES: Final = 2 << 10
-"""For the limit of `kv.expiry`, deleting a chunk counts as reading this much."""
+"""For the limit of `kv.apply.expiry`, deleting a chunk counts as reading this much."""
 
 
 class Reader(Protocol):

@@ -21,7 +21,7 @@ from typing import Final
 
 from xxhash import xxh3_64_digest
 
-from raftkv.kv.encoding import (
+from raftkv.kv.rows.encoding import (
     ELEMENTS,
     HASH,
     HEADER,

@@ -10,7 +10,7 @@ All numbers here are machine rules, since version 4.
 
 from typing import Final
 
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.collection import Collection
 
 MANY_ROWS: Final = 50_000

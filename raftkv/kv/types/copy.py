@@ -7,8 +7,8 @@ charged to the budget.
 from collections.abc import Iterator
 from itertools import islice
 
-from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STREAM, Metadata, Value, raise_truncated
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.rows.encoding import HASH, LIST, SORTED_SET, STREAM, Metadata, Value, raise_truncated
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_ttl import copy_field_ttls
 from raftkv.kv.types.list import row_at

@@ -7,7 +7,7 @@ under an ID derived from that of the hash (`Collection.expiries`)::
     e  ID (12)  f  field               ->  due_ms u64    the expiry time of a field
 
 A field has both rows if it has a TTL, and neither otherwise. No field expires before `Collection.first`, which is 0 if
-none has a TTL. Until `kv.expiry` deletes an expired field, commands treat it as missing. In entries before version 7,
+none has a TTL. Until `kv.apply.expiry` deletes an expired field, commands treat it as missing. In entries before version 7,
 HDEL and the reads of a whole hash still see it.
 
 Functions that change TTLs leave `Changes.save` to the caller.
@@ -16,8 +16,8 @@ Functions that change TTLs leave `Changes.save` to the caller.
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from raftkv.kv.cleanup_debt import weight
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.state.cleanup_debt import weight
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection, prefix_end
 
 _DUE: Final = b"d"
@@ -32,7 +32,7 @@ def due_ms(keys: Keyspace, collection: Collection, field: bytes) -> int:
 
 
 def is_expired(keys: Keyspace, collection: Collection, field: bytes) -> bool:
-    """Return whether `field` has expired. Its row may still exist until `kv.expiry` deletes it."""
+    """Return whether `field` has expired. Its row may still exist until `kv.apply.expiry` deletes it."""
     return 0 < collection.first < keys.clock_ms and 0 < due_ms(keys, collection, field) < keys.clock_ms
 
 

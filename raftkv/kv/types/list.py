@@ -21,11 +21,11 @@ from operator import itemgetter
 from typing import Final, NoReturn
 
 from raftkv.errors import StateDamaged
-from raftkv.kv.cost_limits import UNCOUNTED_ELEMENT_BYTES
-from raftkv.kv.keyspace import SEEK_STEPS, Changes, Keyspace
+from raftkv.kv.limits.cost_limits import UNCOUNTED_ELEMENT_BYTES
+from raftkv.kv.limits.size_limits import SIZE_LIMITS
 from raftkv.kv.replies import fail
-from raftkv.kv.size_limits import SIZE_LIMITS
-from raftkv.kv.store import ROW_VALUES, followed_by
+from raftkv.kv.rows.store import ROW_VALUES, followed_by
+from raftkv.kv.state.keyspace import SEEK_STEPS, Changes, Keyspace
 from raftkv.kv.types.collection import Collection
 
 MAX_LIST_STEPS: Final = SIZE_LIMITS.list_steps

@@ -22,8 +22,8 @@ from typing import Final
 from xxhash import xxh3_64_digest
 
 from raftkv.kv.algorithms.floats import SCORE_BYTES
-from raftkv.kv.encoding import HASH_BYTES, raise_truncated
-from raftkv.kv.keyspace import NAME_SHIFT, Keyspace
+from raftkv.kv.rows.encoding import HASH_BYTES, raise_truncated
+from raftkv.kv.state.keyspace import NAME_SHIFT, Keyspace
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 
 HEAD_BYTES: Final = 64 << 10

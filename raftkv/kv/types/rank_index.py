@@ -16,7 +16,7 @@ Invariants, after `settle`:
 - Every count is exact and above 0.
 - A set that fits one bucket has no index, and its writes record nothing.
 - Only a set written at version 1 has an oversized bucket, which is its last or only one. Searches that end there return
-  None, and the caller scans instead. `kv.rank_migration` divides that bucket.
+  None, and the caller scans instead. `kv.types.rank_migration` divides that bucket.
 """
 
 from bisect import bisect_right
@@ -26,8 +26,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftkv.kv.encoding import raise_truncated
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.rows.encoding import raise_truncated
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types.collection import Collection, RankMove
 
 SCORES: Final = b"s"

@@ -26,8 +26,8 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.encoding import raise_truncated
-from raftkv.kv.keyspace import FEW_ELEMENTS, Changes, Keyspace
+from raftkv.kv.rows.encoding import raise_truncated
+from raftkv.kv.state.keyspace import FEW_ELEMENTS, Changes, Keyspace
 from raftkv.kv.types.collection import Collection, prefix_end
 from raftkv.kv.types.stream import GREATEST_ID, LEAST_ID, Id, Stream, own_rows
 
@@ -45,7 +45,7 @@ _ROWS_PER_CONSUMER: Final = 2
 _ROWS_PER_PENDING: Final = 2
 
 _STEPS_PER_REMOVAL: Final = 5
-"""Steps (`kv.cost_limits`) charged for removing one pending entry."""
+"""Steps (`kv.limits.cost_limits`) charged for removing one pending entry."""
 
 _group = struct.Struct(">12sQQQQqQQ")
 _consumer = struct.Struct(">QQ")

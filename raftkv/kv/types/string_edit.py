@@ -1,7 +1,7 @@
 """Changes part of a string, whether it is stored in one row or in chunks (`kv.types.chunked_string`)."""
 
-from raftkv.kv.encoding import CHUNKED_STRING, STRING
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.rows.encoding import CHUNKED_STRING, STRING
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.chunked_string import ChunkedString
 
 Buffer = bytearray | ChunkedString

@@ -25,9 +25,9 @@ from xxhash import xxh3_64_digest
 
 from raftkv.kv.algorithms.floats import SCORE_BYTES, bound, decode, encode, from_sortable, sortable_after, to_sortable
 from raftkv.kv.arguments import integer
-from raftkv.kv.encoding import HASH_BYTES, SORTED_SET, raise_truncated
-from raftkv.kv.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.replies import fail
+from raftkv.kv.rows.encoding import HASH_BYTES, SORTED_SET, raise_truncated
+from raftkv.kv.state.keyspace import ROW_STEPS, Changes, Keyspace
 from raftkv.kv.types import conversion, long_members, packed_zset
 from raftkv.kv.types.collection import PREFIX_BYTES, Collection
 from raftkv.kv.types.hash_set import charge_search, visited

@@ -5,7 +5,7 @@ this cache remembers the first and last live row found, for each *area*: the mem
 
 No live row lies outside the cached bounds. The cache only saves time and must never affect a result, because it differs
 between replicas: a restarted one has an empty cache. Rows that the current entry has deleted are charged when a scan
-skips them (`kv.cost_limits`), so which of those are skipped must depend only on what this entry has found, never on
+skips them (`kv.limits.cost_limits`), so which of those are skipped must depend only on what this entry has found, never on
 what was cached before.
 """
 

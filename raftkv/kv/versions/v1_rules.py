@@ -15,9 +15,9 @@ from functools import cache
 from string import Formatter
 from typing import Final, NoReturn
 
-from raftkv.kv.cost_limits import Budget, Limit
+from raftkv.kv.limits.cost_limits import Budget, Limit
+from raftkv.kv.limits.size_limits import SizeLimits
 from raftkv.kv.replies import Failure, Reply, fail
-from raftkv.kv.size_limits import SizeLimits
 
 ERROR_TEXTS: Final[tuple[tuple[str, str], ...]] = (
     (

@@ -37,8 +37,8 @@ from msgspec.structs import replace
 
 from raftkv.codec.origin import Origin, claimed_origin
 from raftkv.errors import Corrupt, DiskFull, InvalidSettings, StateDamaged, StorageError
+from raftkv.kv.rows.store import Rows, Store
 from raftkv.kv.state_machine import KvMachine, read_position
-from raftkv.kv.store import Rows, Store
 from raftkv.node.repair.fork import apply_first_entries, finish_fork, inherited_term
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration, Index, Member, NodeId, SnapshotMeta, Stored, Term

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from raftkv.kv.log_clock import LogClock
+from raftkv.kv.clocks.log_clock import LogClock
 from raftkv.kv.state_machine import KvMachine
 
 if TYPE_CHECKING:

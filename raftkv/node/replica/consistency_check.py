@@ -1,6 +1,6 @@
 """Detects replicas whose states have diverged. Every health report carries state digests, and the leader compares them.
 
-This module keeps the reports, and `kv.digest.verdict` compares them. `Replica` acts on the verdict:
+This module keeps the reports, and `kv.rows.digest.verdict` compares them. `Replica` acts on the verdict:
 
 - A replica that differs from a majority is quarantined, and rebuilds its state from a snapshot.
 - A leader in the minority quarantines itself, which makes it step down.
@@ -9,7 +9,7 @@ This module keeps the reports, and `kv.digest.verdict` compares them. `Replica` 
 
 from collections.abc import Sequence
 
-from raftkv.kv.digest import Pair, Verdict, verdict
+from raftkv.kv.rows.digest import Pair, Verdict, verdict
 from raftkv.raft.types import NodeId
 
 

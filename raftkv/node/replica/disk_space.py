@@ -5,7 +5,7 @@ state                 when                                                      
 ====================  ==================================================================  ==========================
 room                  otherwise                                                           writes that fit
 out of space          less than the reserve is free, the state has reached its quota, or  writes that cannot enlarge
-                      the log could not preallocate its next segment                      the state (`kv.growth`)
+                      the log could not preallocate its next segment                      the state (`kv.apply.growth`)
 nothing is writable   the log's last segment is full too, or the store ran out of space   reads
 ====================  ==================================================================  ==========================
 
@@ -27,7 +27,7 @@ leader also stops growth before it has used up the reserves of followers without
 from typing import Final
 
 from raftkv.codec.peer_messages import Health
-from raftkv.kv.growth import MIN_ROOM_BYTES, GrowthLimit
+from raftkv.kv.apply.growth import MIN_ROOM_BYTES, GrowthLimit
 from raftkv.node.repair.startup import reclaim_space
 from raftkv.node.replica.interfaces import DurableLog, ReplicaSettings, Runtime
 from raftkv.raft import Raft

@@ -7,8 +7,8 @@ unrelated history arrives all the same, the replica sets its own data aside befo
 from msgspec.structs import replace
 
 from raftkv.codec.origin import Origin, claimed_origin, origin_of
-from raftkv.kv.encoding import FOUNDING_ROW
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.encoding import FOUNDING_ROW
+from raftkv.kv.rows.store import Rows
 from raftkv.raft import Raft
 from raftkv.raft.types import EntryId, SnapshotMeta
 from raftkv.storage.state.directory import StateDirectory

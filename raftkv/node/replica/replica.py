@@ -39,14 +39,14 @@ from raftkv.codec.peer_messages import (
     SnapshotOffer,
 )
 from raftkv.errors import Busy, DiskFull, InvalidRequest, StorageError, Unavailable
+from raftkv.kv.apply.growth import GrowthLimit
 from raftkv.kv.batch import decode_batch
 from raftkv.kv.command import Command
-from raftkv.kv.digest import Pair
-from raftkv.kv.growth import GrowthLimit
-from raftkv.kv.keyspace import STEPS_PER_SLICE
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.rows.digest import Pair
+from raftkv.kv.rows.store import Store
+from raftkv.kv.state.keyspace import STEPS_PER_SLICE
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Store
 from raftkv.node.repair.fork import must_fork
 from raftkv.node.replica.applier import Applier, forget_applied
 from raftkv.node.replica.background_reads import BackgroundReads
@@ -82,7 +82,7 @@ APPLY_BYTES = 256 << 10
 APPLY_OVERHEAD_BYTES = 4 << 10
 """The fixed cost of an entry, in units of `APPLY_BYTES`."""
 APPLY_STEP_BYTES = APPLY_BYTES // STEPS_PER_SLICE
-"""The cost of one step (see `kv.cost_limits`). An entry is charged for its steps or its payload, whichever costs more.
+"""The cost of one step (see `kv.limits.cost_limits`). An entry is charged for its steps or its payload, whichever costs more.
 """
 IDLE_CHECK_MS = 500
 """Interval between disk and health checks on an idle node. Checking at every heartbeat costs 10% of idle CPU."""

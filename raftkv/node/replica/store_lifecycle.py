@@ -22,8 +22,8 @@ from typing import Final, Protocol
 
 from raftkv.codec.peer_messages import SnapshotDone, SnapshotOffer
 from raftkv.errors import Busy, DiskFull, InvariantBroken
+from raftkv.kv.rows.store import Store
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Store
 from raftkv.node.replica.applier import apply_entry
 from raftkv.node.replica.disk_space import DiskSpace
 from raftkv.node.replica.interfaces import DurableLog, Runtime

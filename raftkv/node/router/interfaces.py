@@ -10,16 +10,16 @@ from msgspec import Struct
 
 from raftkv.codec.status import BackupLogReport, ShardStatus
 from raftkv.errors import InvalidRequest, InvalidSettings, StorageError
+from raftkv.kv.apply.growth import GrowthLimit
+from raftkv.kv.apply.local_state import LocalState
 from raftkv.kv.batch import Batch, WallOffsets
+from raftkv.kv.clocks.wall_clocks import ClockReport
 from raftkv.kv.command import Command
-from raftkv.kv.growth import GrowthLimit
-from raftkv.kv.local_state import LocalState
+from raftkv.kv.limits.size_limits import MAX_ARGUMENTS, MAX_LOG_ENTRY_BYTES, MAX_WRITE_BYTES
 from raftkv.kv.replies import Reply
 from raftkv.kv.scripts.dry_run import DryRun
 from raftkv.kv.shards.state import Group, ShardState
 from raftkv.kv.shards.steps import Resume
-from raftkv.kv.size_limits import MAX_ARGUMENTS, MAX_LOG_ENTRY_BYTES, MAX_WRITE_BYTES
-from raftkv.kv.wall_clocks import ClockReport
 from raftkv.raft.ready import Role
 from raftkv.raft.types import EntryId, Index, NodeId, Term, TermConfirmation
 
@@ -218,7 +218,7 @@ class ReplicaInterface(Protocol):
 
 
 class ClockInterface(Protocol):
-    """The log's clock; see `kv.log_clock.LogClock`."""
+    """The log's clock; see `kv.clocks.log_clock.LogClock`."""
 
     def start(self, term: Term, log_ms: int, recorded: WallOffsets, mono_ms: int, *, log_is_applied: bool) -> bool:
         """Take over the clock as the leader of `term`, unless already done. Return False if it is too early."""
@@ -566,7 +566,7 @@ class RouterSettings(Struct, frozen=True, kw_only=True):
     reply_window_bytes: int = 32 << 20
     """The expected size of the replies to one connection's writes in flight at which its next pops wait."""
     max_read_bytes: int = 256 << 20
-    """The memory that one read outside the log may hold (`kv.background_keyspace`)."""
+    """The memory that one read outside the log may hold (`kv.state.background_keyspace`)."""
     max_entry_bytes: int = MAX_WRITE_BYTES
     """The largest command, counting its arguments."""
     max_log_entry_bytes: int = MAX_LOG_ENTRY_BYTES

@@ -21,7 +21,7 @@ Item = Read | Write | ConnectionCommand | Simple | Failure
 
 OTHER_SETS: Final = 2
 """A typical command other than GET and SET takes at least as long as this many short SETs. Costs that depend on the
-stored data are limited separately (`kv.cost_limits`)."""
+stored data are limited separately (`kv.limits.cost_limits`)."""
 
 
 def sets_in(request: Sequence[bytes]) -> int:

@@ -12,5 +12,5 @@
     local_group  this node's own group: its members, and proposing its steps
 
 `kv.shards` holds the replicated state, `node.repair.fork` turns a standby into a node of the child, and
-`server.group_links` carries the messages.
+`server.peers.group_links` carries the messages.
 """

@@ -14,7 +14,7 @@ from pysyncobj.encryptor import HAS_CRYPTO, getEncryptor
 
 from raftkv.errors import ProtocolError
 from raftkv.objects.syncobj.admin_protocol import FIRST_BYTES, Request, Words, is_request
-from raftkv.server.peer_connection import Incoming
+from raftkv.server.peers.peer_connection import Incoming
 
 ANSWER_SECONDS: Final = 60.0
 """Time limit for a request. A membership change may take half of it."""

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import fields
 from typing import Final
 
-from raftkv.server.settings import Limits, NodeSettings, Tuning
+from raftkv.server.config.settings import Limits, NodeSettings, Tuning
 from raftkv.support.events import event_logger
 
 _BACKUP_ADVICE: Final = (

@@ -10,7 +10,7 @@ that undo a whole script.
 from typing import Any, Final
 
 from raftkv.errors import InvalidRequest, ReplyError
-from raftkv.kv.size_limits import MAX_NAME_BYTES
+from raftkv.kv.limits.size_limits import MAX_NAME_BYTES
 from raftkv.objects.transactions.queries import MAX_CALL_WORDS, Args
 from raftkv.objects.transactions.snapshot import Send, Snapshot
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from raftkv.errors import InvalidRequest, RaftkvError, Refused, Unavailable
-from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.runtime.runtime import EventLoopRuntime
 
 _POLL_S: Final = 0.1
 

@@ -20,11 +20,11 @@ from raftkv.backup.full.manifest import Source, describe_state
 from raftkv.backup.full.pages import read_page
 from raftkv.codec.origin import Origin, origin_of
 from raftkv.errors import Busy, InvalidRequest, StorageError, Unavailable
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.store import Rows
 from raftkv.node.replica.replica import Replica
 from raftkv.raft.membership import decode_configuration
 from raftkv.raft.types import Configuration
-from raftkv.server.monotonic import monotonic_ms
+from raftkv.server.runtime.monotonic import monotonic_ms
 from raftkv.storage.identity import Identity
 from raftkv.storage.state.directory import StateDirectory
 

@@ -29,9 +29,7 @@ import msgspec
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.functions import CallFunction
-from raftkv.kv.libraries import MAX_FUNCTIONS, Function
 from raftkv.kv.replies import CommandError, Failure, Reply, SetReply, Simple
-from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import (
     MAX_ALLOWANCE_MS,
     MAX_RECORD_BYTES,
@@ -42,6 +40,8 @@ from raftkv.kv.scripts.interpreter import (
     Calls,
     ScriptAborted,
 )
+from raftkv.kv.stored_scripts.libraries import MAX_FUNCTIONS, Function
+from raftkv.kv.stored_scripts.script_cache import sha1_of
 from raftkv.server.lua.pipes import Pipes
 from raftkv.support.events import event_logger
 from raftkv.support.interpreter import child_command

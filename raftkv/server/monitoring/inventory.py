@@ -18,11 +18,11 @@ from msgspec import Struct
 from raftkv.kv.command import Read
 from raftkv.kv.coordination import locks, task_namespaces, task_records, tasks
 from raftkv.kv.coordination.rows import LOCKS, Table, prefix_end
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Reply
+from raftkv.kv.rows.databases import DATABASES
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.node.replica.replica import Replica
-from raftkv.server.runtime import EventLoopRuntime
+from raftkv.server.runtime.runtime import EventLoopRuntime
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.usage import used_bytes
 from raftkv.support.polling import wait_for_event

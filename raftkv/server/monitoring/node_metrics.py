@@ -1,4 +1,4 @@
-"""The counters, histograms and labeled gauges of a running node. `server.status` has the plain gauges.
+"""The counters, histograms and labeled gauges of a running node. `server.reports.status` has the plain gauges.
 
 The metrics reference is generated from these calls, so names, help texts and labels must be literals.
 """
@@ -9,10 +9,10 @@ from raftkv.codec.status import ClusterStatus
 from raftkv.node.replica.replica import Replica
 from raftkv.node.router.stats import NODE_ERROR_CODES
 from raftkv.raft.types import NodeId
-from raftkv.server.metric_types import Metric, counter, gauge, histogram
+from raftkv.server.admin_port.metric_types import Metric, counter, gauge, histogram
+from raftkv.server.config.settings import TICK_MS
+from raftkv.server.encryption.tls import NodeTls
 from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
-from raftkv.server.settings import TICK_MS
-from raftkv.server.tls import NodeTls
 from raftkv.server.wiring import NodeIo
 
 

@@ -12,14 +12,14 @@ from msgspec import structs
 from raftkv.kv.acl.check import denial
 from raftkv.kv.acl.users import DEFAULT
 from raftkv.kv.replies import CommandError
-from raftkv.server.http import Login
+from raftkv.server.admin_port.http import Login
+from raftkv.server.config.settings import TICK_MS, NodeSettings
 from raftkv.server.monitoring import history
 from raftkv.server.monitoring.inventory import TASK_STATES, Inventory
 from raftkv.server.monitoring.members import Members, silent_voters
 from raftkv.server.monitoring.node_metrics import inventory_metrics, member_lags, node_metrics, tls_metrics
-from raftkv.server.monotonic import monotonic_ms
-from raftkv.server.runtime import EventLoopRuntime
-from raftkv.server.settings import TICK_MS, NodeSettings
+from raftkv.server.runtime.monotonic import monotonic_ms
+from raftkv.server.runtime.runtime import EventLoopRuntime
 from raftkv.server.wiring import NodeIo
 
 _EQUIVALENT_REQUESTS: Final = ([b"raftkv.task.counts"], [b"raftkv.lock.holders", b""])
@@ -66,7 +66,7 @@ class NodePages:
 
     async def metrics(self, login: Login | None) -> bytes:
         """Return the metrics that `StatusReporter.metrics` lacks, in the Prometheus text format."""
-        from raftkv.server.metrics import render
+        from raftkv.server.admin_port.metrics import render
 
         await self._inventory.refresh()
         counted = inventory_metrics(self._inventory, with_names=self.may_see_names(login))

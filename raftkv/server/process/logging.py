@@ -13,7 +13,7 @@ from typing import IO, Final
 
 import structlog
 
-from raftkv.server.settings import NodeSettings
+from raftkv.server.config.settings import NodeSettings
 from raftkv.support.events import escape_controls
 
 _CHUNK_CHARS: Final = 1_000

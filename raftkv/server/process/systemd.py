@@ -14,7 +14,7 @@ import socket
 import time
 from typing import Final, Protocol
 
-from raftkv.server.http import Check
+from raftkv.server.admin_port.http import Check
 from raftkv.support.text.terminal import printable
 
 STARTING_POLL_SECONDS: Final = 0.1

@@ -18,11 +18,11 @@ from raftkv.codec.operator_requests import Describe, Description
 from raftkv.codec.recovery import Recovery
 from raftkv.errors import InvalidRequest, InvalidSettings, ProtocolError, RaftkvError
 from raftkv.raft.types import Configuration, NodeId
-from raftkv.server.operator_client import ask_node
-from raftkv.server.peer_transport import PeerNetwork
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.config.settings import Address, NodeSettings
+from raftkv.server.encryption.tls_stream import TlsError
+from raftkv.server.operations.operator_client import ask_node
+from raftkv.server.peers.peer_transport import PeerNetwork
 from raftkv.server.startup.join import INQUIRY_SECONDS, HandshakeRefused, inquire, observe, show_epoch
-from raftkv.server.tls_stream import TlsError
 
 INTERVAL_S: Final = 2.0
 _SUCCESSOR: Final = "a new node of the same name"

@@ -19,8 +19,8 @@ from raftkv.backup.stores.stored_location import resolve, stored_form
 from raftkv.backup.stores.urls import is_sftp
 from raftkv.codec.recovery import BackupChoice, Holding, Reach
 from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
+from raftkv.server.config.settings import NodeSettings
 from raftkv.server.recovery.survivor import SurvivorData
-from raftkv.server.settings import NodeSettings
 from raftkv.support.slots import HOME
 
 

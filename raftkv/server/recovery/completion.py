@@ -19,10 +19,10 @@ from raftkv.node.router.backup.waits import problem_of
 from raftkv.raft import Role
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Member, NodeId
-from raftkv.server.operator_client import ask_node
+from raftkv.server.config.settings import NodeSettings
+from raftkv.server.operations.operator_client import ask_node
 from raftkv.server.recovery.descriptions import describe_others
 from raftkv.server.recovery.record import Record, RecordFile, Stage
-from raftkv.server.settings import NodeSettings
 from raftkv.server.wiring import NodeIo
 from raftkv.support.events import EventLogger
 

@@ -10,8 +10,8 @@ from raftkv.codec.recovery import Holding, Reach
 from raftkv.errors import RaftkvError
 from raftkv.kv.state_machine import KvMachine
 from raftkv.raft.types import Configuration, EntryId, NodeId
-from raftkv.server.operator_client import ask_node
-from raftkv.server.settings import NodeSettings
+from raftkv.server.config.settings import NodeSettings
+from raftkv.server.operations.operator_client import ask_node
 from raftkv.server.startup.join import INQUIRY_SECONDS
 from raftkv.storage.identity import Identity
 

@@ -20,13 +20,13 @@ from raftkv.backup.stores.hashes import normal_forms
 from raftkv.codec.recovery import Plan, Recovery
 from raftkv.errors import BackupError, InvalidRequest, StorageError
 from raftkv.raft.types import Configuration
+from raftkv.server.config.settings import NodeSettings
 from raftkv.server.recovery.absent import absent_members
 from raftkv.server.recovery.backups import backup_holding, open_backup
 from raftkv.server.recovery.lost_voters import demand_for, unfenced_voters
 from raftkv.server.recovery.record import Record, Stage, store_record
 from raftkv.server.recovery.replacement import STAGING, begin_replacement
 from raftkv.server.recovery.survivor import SurvivorData, open_survivor
-from raftkv.server.settings import NodeSettings
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.identity import load_identity

@@ -13,8 +13,8 @@ from raftkv.net.addresses import Address, is_numeric
 from raftkv.net.resolver import RESOLVER
 from raftkv.node.assembly import NodeAssembly
 from raftkv.raft import Raft
-from raftkv.server.readiness import Readiness
-from raftkv.server.settings import NodeSettings
+from raftkv.server.admin_port.readiness import Readiness
+from raftkv.server.config.settings import NodeSettings
 from raftkv.storage.identity import Identity
 from raftkv.support.polling import wait_for_event
 

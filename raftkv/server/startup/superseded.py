@@ -5,7 +5,7 @@ writes that they acknowledged would be lost.
 """
 
 from raftkv.errors import StorageError
-from raftkv.server.settings import NodeSettings
+from raftkv.server.config.settings import NodeSettings
 from raftkv.storage.disk import Disk
 from raftkv.storage.identity import read_identity
 from raftkv.storage.restore_marks import SUPERSEDED_PATH, load_mark, store_mark

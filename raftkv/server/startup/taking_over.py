@@ -9,7 +9,7 @@ from raftkv.backup.restore.replay import record_descent
 from raftkv.backup.restore.takeover import Takeover, may_continue
 from raftkv.backup.stores.location import Location
 from raftkv.errors import Fenced
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.store import Rows
 from raftkv.server.startup.earlier_data import EarlierData
 from raftkv.server.startup.empty_directory import AutomaticRestore
 from raftkv.storage.disk import Disk

@@ -1,8 +1,8 @@
 """Checks that the chunks in a store are exactly those of its strings."""
 
-from raftkv.kv.databases import SPACES
-from raftkv.kv.encoding import CHUNKED_STRING, COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, decode_value
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.databases import SPACES
+from raftkv.kv.rows.encoding import CHUNKED_STRING, COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, decode_value
+from raftkv.kv.rows.store import Rows
 from raftkv.kv.types import chunked_string
 from raftkv.kv.types.collection import PREFIX_BYTES, decode_collection
 from raftkv.sim.trace import Violation

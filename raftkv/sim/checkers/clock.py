@@ -18,9 +18,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.kv.batch import WallOffsets, decode_batch
-from raftkv.kv.log_clock import LogClock
+from raftkv.kv.clocks.log_clock import LogClock
+from raftkv.kv.clocks.wall_clocks import FILTER_MS, ClockReport
 from raftkv.kv.versions import FIRST_VERSION
-from raftkv.kv.wall_clocks import FILTER_MS, ClockReport
 from raftkv.node.replica.replica import Replica
 from raftkv.raft.types import EntryId, Index, NodeId, Term
 from raftkv.sim.trace import Violation

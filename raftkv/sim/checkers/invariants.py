@@ -12,8 +12,8 @@ from typing import Protocol
 from xxhash import xxh3_64_intdigest
 
 from raftkv.errors import InvariantBroken
+from raftkv.kv.apply.deferral import ENTRY_LOAD
 from raftkv.kv.batch import decode_batch
-from raftkv.kv.deferral import ENTRY_LOAD
 from raftkv.kv.state_machine import Position
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
 from raftkv.node.replica.replica import Replica

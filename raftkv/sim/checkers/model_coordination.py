@@ -26,6 +26,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from raftkv.kv.algorithms.fingerprint import READ_CONFLICT, fingerprint
 from raftkv.kv.command import Read, Write
 from raftkv.kv.commands.compaction import CompactChanges, DropReplies
 from raftkv.kv.commands.expect import Expect
@@ -51,9 +52,8 @@ from raftkv.kv.commands.tasks import (
     ReturnUnstartedTask,
 )
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.databases import DATABASES
-from raftkv.kv.fingerprint import READ_CONFLICT, fingerprint
 from raftkv.kv.replies import OK, Failure, Reply
+from raftkv.kv.rows.databases import DATABASES
 from raftkv.kv.versions import FIRST_VERSION
 from raftkv.kv.versions.rules import RULES
 from raftkv.sim.checkers.model_databases import flattened

@@ -10,7 +10,7 @@ import random
 
 from msgspec.structs import replace
 
-from raftkv.kv.deferral import ENTRY_LOAD, count_applied
+from raftkv.kv.apply.deferral import ENTRY_LOAD, count_applied
 from raftkv.kv.replies import Failure, Reply
 from raftkv.kv.sessions import LIMITS, Limits
 from raftkv.kv.state_machine import KvMachine

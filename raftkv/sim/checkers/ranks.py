@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from typing import Final
 
-from raftkv.kv.databases import SPACES, space_of_value
-from raftkv.kv.encoding import RANKS_ROW, SORTED_SET, decode_value
-from raftkv.kv.keyspace import Keyspace
-from raftkv.kv.store import Rows
+from raftkv.kv.rows.databases import SPACES, space_of_value
+from raftkv.kv.rows.encoding import RANKS_ROW, SORTED_SET, decode_value
+from raftkv.kv.rows.store import Rows
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.rank_index import SCORES, SCORES_END, find_bucket
 from raftkv.sim.trace import Violation

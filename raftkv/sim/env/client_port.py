@@ -12,8 +12,8 @@ from raftkv.codec.resp import encode_replies
 from raftkv.node.router.overload.input_budget import InputBudget
 from raftkv.node.router.overload.limits import SWEEP_MS
 from raftkv.node.router.overload.read_throttle import ReadThrottle
-from raftkv.server.client_connection import ClientConnection, ClientConnections, RequestSink
-from raftkv.server.settings import Limits
+from raftkv.server.clients.client_connection import ClientConnection, ClientConnections, RequestSink
+from raftkv.server.config.settings import Limits
 
 _SHORT_BYTES: Final = 256
 _LARGE_READ_BYTES: Final = 32

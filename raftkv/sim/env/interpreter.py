@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftkv.kv.commands.functions import CallFunction
-from raftkv.kv.libraries import Function
 from raftkv.kv.replies import Failure, Reply
-from raftkv.kv.script_cache import sha1_of
 from raftkv.kv.scripts.interpreter import Calls, ScriptAborted
+from raftkv.kv.stored_scripts.libraries import Function
+from raftkv.kv.stored_scripts.script_cache import sha1_of
 
 ADD: Final = (
     b"local sum = (redis.call('GET', KEYS[1]) or 0) + ARGV[1] redis.call('SET', KEYS[1], sum, 'KEEPTTL') return sum"

@@ -1,4 +1,4 @@
-"""A simulated network: connections like those of `server.peer_transport`, over links that delay, lose and partition.
+"""A simulated network: connections like those of `server.peers.peer_transport`, over links that delay, lose and partition.
 
 It guarantees exactly what the real transport guarantees:
 

@@ -19,8 +19,8 @@ import msgspec
 
 from raftkv.codec.checksum import crc32c
 from raftkv.errors import Busy, DiskFull, StateDamaged, StorageError, Unreadable
-from raftkv.kv.encoding import STATE_ROW
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.rows.encoding import STATE_ROW
+from raftkv.kv.rows.store import Ranges, Writes
 from raftkv.storage.disk import Disk, read_file, replace_file
 
 ROWS_FILE: Final = "ROWS"

@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftkv.errors import InvalidRequest, Refused
-from raftkv.kv.databases import SPACES
+from raftkv.kv.rows.databases import SPACES
 from raftkv.raft.changes import Change
 from raftkv.raft.types import Member
 from raftkv.sim.cluster import capture_logs

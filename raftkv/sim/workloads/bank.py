@@ -16,7 +16,7 @@ from raftkv.sim.env.interpreter import ADD
 ACCOUNTS: Final = (b"account:0", b"account:1", b"account:2")
 
 BYSTANDER: Final = b"absent:22993"
-"""A key that is never written, in the deletion bucket of `key:0` (`kv.deletions`)."""
+"""A key that is never written, in the deletion bucket of `key:0` (`kv.state.deletions`)."""
 
 Arguments = list[bytes]
 

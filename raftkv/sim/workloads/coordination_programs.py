@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec import json
 
+from raftkv.kv.algorithms.fingerprint import fingerprint
 from raftkv.kv.coordination.task_records import MAX_DURATION_MS
-from raftkv.kv.fingerprint import fingerprint
 from raftkv.kv.replies import NO_ARRAY, Failure, Reply
 from raftkv.sim.checkers.model_coordination import SESSION_PREFIX, CoordinationModel
 from raftkv.sim.trace import Violation

@@ -22,7 +22,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftkv.errors import StorageError
-from raftkv.kv.encoding import STATE_LAYOUT
+from raftkv.kv.rows.encoding import STATE_LAYOUT
 from raftkv.kv.versions.rules import RULES
 
 if TYPE_CHECKING:

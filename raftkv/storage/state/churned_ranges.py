@@ -17,8 +17,8 @@ from bisect import bisect_left, bisect_right
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END
+from raftkv.kv.rows.store import Ranges, Writes
 from raftkv.kv.types.collection import PREFIX_BYTES, prefix_end
 
 MAX_ROW_BYTES: Final = 2 << 10

@@ -48,7 +48,7 @@ from raftkv.errors import (
     UnknownFormat,
     Unreadable,
 )
-from raftkv.kv.store import Rows, Store
+from raftkv.kv.rows.store import Rows, Store
 from raftkv.raft.types import Index, SnapshotMeta
 from raftkv.storage.damaged import discard_set_aside
 from raftkv.storage.disk import Disk, read_file, replace_file

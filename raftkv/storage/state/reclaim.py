@@ -40,9 +40,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raftkv.kv.coordination.rows import TIMERS
-from raftkv.kv.databases import SPACES
-from raftkv.kv.encoding import CLIENT_SESSIONS, ELEMENTS, NODE_SESSIONS
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.rows.databases import SPACES
+from raftkv.kv.rows.encoding import CLIENT_SESSIONS, ELEMENTS, NODE_SESSIONS
+from raftkv.kv.rows.store import Ranges, Writes
 from raftkv.storage.state.after_fork import usable_rocksdict
 from raftkv.storage.state.blob_files import FILE_BYTES, BlobFile, collect_oldest, list_blob_files
 from raftkv.storage.state.directory import IMMUTABLE_SUFFIXES
@@ -80,7 +80,7 @@ _MEASURED_BYTES: Final = 4 << 20
 
 _RANGES_KEPT: Final = 64
 _DATABASE_PREFIX_BYTES: Final = 3
-"""The rows of a database share a prefix of at most this length (`kv.databases`)."""
+"""The rows of a database share a prefix of at most this length (`kv.rows.databases`)."""
 
 _BOOKKEEPING: Final = (NODE_SESSIONS.replies, CLIENT_SESSIONS.replies, TIMERS)
 """Every write or lease renewal deletes such rows, so that is no sign of garbage."""

@@ -12,10 +12,10 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.kv.cost_limits import LONG_BYTES
-from raftkv.kv.databases import space_of_value
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END, HEADER_BYTES, STRING
-from raftkv.kv.store import Head, Ranges, Writes
+from raftkv.kv.limits.cost_limits import LONG_BYTES
+from raftkv.kv.rows.databases import space_of_value
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END, HEADER_BYTES, STRING
+from raftkv.kv.rows.store import Head, Ranges, Writes
 
 _OVERHEAD_BYTES: Final = 256
 """What Python needs for an entry, beyond its name."""

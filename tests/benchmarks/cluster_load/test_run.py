@@ -26,7 +26,7 @@ from tests.benchmarks.cluster_load.steps import command, nothing, run_steps
 from tests.benchmarks.sample_results import results
 from tests.client.conftest import Redis
 from tests.e2e.cluster import Cluster
-from tests.shards.cluster import ShardedCluster
+from tests.node.shards.cluster import ShardedCluster
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
 pytestmark = pytest.mark.long

@@ -14,7 +14,7 @@ from raftkv import Node
 from raftkv.net.loopback import HOST
 from raftkv.server.startup import existing_cluster
 from raftkv_cli.main import main
-from tests.objects.sites import SECRET, eventually, serves, site_at
+from tests.embedded.sites import SECRET, eventually, serves, site_at
 from tests.ports import free_base
 from tests.tls.certificates import settings_for, write_certificates
 

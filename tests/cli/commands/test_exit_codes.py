@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from raftkv.codec.status import ClusterStatus
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.config.settings import Address, NodeSettings
 from raftkv.storage.disk import OsDisk
 from raftkv.storage.wal.wal import LOCK_PATH
 from raftkv_cli.commands import cluster, demo

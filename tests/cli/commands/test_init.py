@@ -12,7 +12,7 @@ from contextlib import ExitStack
 import pytest
 from click.testing import CliRunner
 
-from raftkv.server.tls import NodeTls
+from raftkv.server.encryption.tls import NodeTls
 from raftkv_cli.main import main
 from raftkv_cli.polling import wait_until
 from tests.ports import free_base

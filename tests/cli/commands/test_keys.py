@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from raftkv.kv.size_limits import MAX_VALUE_BYTES
+from raftkv.kv.limits.size_limits import MAX_VALUE_BYTES
 from raftkv_cli.commands import keys
 from raftkv_cli.main import main
 from tests.cli.fake_cluster import Answering, answering, transferring

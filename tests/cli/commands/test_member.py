@@ -16,10 +16,10 @@ from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
 from raftkv.errors import InvalidRequest, ReplyError, Uncertain
 from raftkv.raft.membership import Membership
 from raftkv.raft.types import Configuration, Member, SnapshotMeta
-from raftkv.server import operator_client
+from raftkv.server.operations import operator_client
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
-from tests.objects.sites import SECRET, site_at
+from tests.embedded.sites import SECRET, site_at
 from tests.waiting import wait_until
 
 

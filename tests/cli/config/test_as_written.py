@@ -7,11 +7,11 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.server.settings import Address
+from raftkv.server.config.settings import Address
 from raftkv_cli.commands.node import settings_from
 from raftkv_cli.main import main
 from tests.cli.config.settings import parsed
-from tests.text.saved import SAVED
+from tests.support.text.saved import SAVED
 
 FILE = """\
 name = "n1.example"

@@ -6,7 +6,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from raftkv.server.settings import flag
+from raftkv.server.config.settings import flag
 from raftkv_cli.config.single_node import _OF_A_MEMBER
 from raftkv_cli.main import main
 

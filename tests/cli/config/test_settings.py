@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import InvalidSettings
-from raftkv.server.settings import Address, Limits, NodeSettings, Tuning, user_fields
+from raftkv.server.config.settings import Address, Limits, NodeSettings, Tuning, user_fields
 from raftkv.support.text.toml import MAX_FILE_BYTES
 from raftkv_cli.commands import cluster
 from raftkv_cli.config.node_types import AddressType, ContactsType, MembersType, NameType

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from raftkv.kv import library_format
+from raftkv.kv.stored_scripts import library_format
 from tests.e2e.redis_data import load, running_redis
-from tests.lua.libraries import library
+from tests.server.lua.libraries import library
 
 pytestmark = pytest.mark.long
 

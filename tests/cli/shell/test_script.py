@@ -11,7 +11,7 @@ from raftkv_cli.main import main
 from raftkv_cli.shell.render import for_terminal
 from raftkv_cli.shell.script import steps_of
 from tests.cli.fake_cluster import answering
-from tests.text.saved import SAVED
+from tests.support.text.saved import SAVED
 
 
 def commands(data):

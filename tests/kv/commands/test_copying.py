@@ -6,9 +6,9 @@ import pytest
 
 from raftkv.errors import StateDamaged
 from raftkv.kv.commands import generic
-from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, Value
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import Failure, Reply, SetReply
+from raftkv.kv.rows.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, Value
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types import copy
 from raftkv.kv.types.collection import Collection, decode_collection
 from raftkv.kv.types.copy import copy_collection

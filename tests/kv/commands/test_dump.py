@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from raftkv.kv.algorithms.floats import format_score
 from raftkv.kv.arguments import INT64_MAX
-from raftkv.kv.cost_limits import MAX_STEPS, TooSlowForLoop
-from raftkv.kv.encoding import HASH, LIST, SORTED_SET, STRING
+from raftkv.kv.limits.cost_limits import MAX_STEPS, TooSlowForLoop
 from raftkv.kv.rdb.crc64 import crc64
 from raftkv.kv.rdb.format import MAX_LZF_TOKENS, Content, decode_dump, encode_dump
 from raftkv.kv.replies import OK, CommandError, Failure, Pairs, Reply, SetReply
+from raftkv.kv.rows.encoding import HASH, LIST, SORTED_SET, STRING
 from tests.kv.driver import Driver, lower_limits
 from tests.kv.redis_server import RedisServer
 

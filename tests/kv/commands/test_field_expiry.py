@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftkv.kv.apply.expiry import MAX_PER_BATCH
 from raftkv.kv.commands.hashes import LATEST_MS, MAX_EXPIRY_FIELDS
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.encoding import ELEMENTS, FIELD_EXPIRIES
-from raftkv.kv.expiry import MAX_PER_BATCH
 from raftkv.kv.replies import OK, CommandError, Failure, Reply
+from raftkv.kv.rows.encoding import ELEMENTS, FIELD_EXPIRIES
 from raftkv.kv.types.collection import PREFIX_BYTES
 from tests.kv.driver import START_MS, Driver, arguments, rows_of
 from tests.scale import scaled

@@ -7,7 +7,7 @@ from raftkv.kv.commands.table import parse_request
 from raftkv.kv.replies import CommandError
 from tests.kv.driver import START_MS, Driver, arguments, lower_limits
 from tests.kv.overdue_fields import overdue
-from tests.router.notifying_node import SUBSCRIBER, NotifyingNode
+from tests.node.router.notifying_node import SUBSCRIBER, NotifyingNode
 
 
 def test_hsetex_sets_all_fields_or_none():

@@ -18,17 +18,17 @@ from raftkv.kv.commands.hashes import RandomFields
 from raftkv.kv.commands.sets import PopMembers
 from raftkv.kv.commands.table import encode_commands, keys_of, parse_request, spec_of
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, SET
-from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import Failure, Pairs, Reply, SetReply
+from raftkv.kv.rows.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, SET
+from raftkv.kv.state.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.types import hash_set
 from raftkv.kv.types.collection import Collection, number_of
 from raftkv.kv.types.hash_set import MAX_NAME_BYTES, name_of
 from raftkv.kv.versions import v1_rules
 from raftkv.node.router.interfaces import RouterSettings
 from tests.kv.driver import Driver, arguments, lower_limits
-from tests.router.memory_store import MemoryRows
+from tests.node.router.memory_store import MemoryRows
 
 ENCODED = {
     "hset h f v g w": "91943cc4016894c40166c40176c40167c40177c3",
@@ -416,7 +416,7 @@ def test_names_are_bounded() -> None:
 @pytest.mark.long
 def test_a_long_value_is_not_named_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """HMGET refuses before it holds more than one answer may be; one value is answered whatever its size."""
-    monkeypatch.setattr("raftkv.kv.keyspace.MAX_LOOKUP_BYTES", MAX_REPLY_BYTES)
+    monkeypatch.setattr("raftkv.kv.state.keyspace.MAX_LOOKUP_BYTES", MAX_REPLY_BYTES)
     driver = Driver()
     driver.write([b"hset", b"h", b"f", bytes(MAX_REPLY_BYTES)])
     assert driver.read("hmget h f") == [bytes(MAX_REPLY_BYTES)]

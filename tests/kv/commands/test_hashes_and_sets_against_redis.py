@@ -11,8 +11,8 @@ import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, VALUES, VALUES_END, decode_value
 from raftkv.kv.replies import CommandError, Failure, Pairs, Reply, SetReply
+from raftkv.kv.rows.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END, STRING, VALUES, VALUES_END, decode_value
 from raftkv.kv.types.collection import decode_collection
 from tests.kv.commands.collection_arguments import NAMES, lengthened
 from tests.kv.commands.floats import FLOATS, near

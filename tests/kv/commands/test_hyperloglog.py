@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from raftkv.kv.cost_limits import TooSlowForLoop
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import OK, Failure
 from tests.kv.driver import Driver
 from tests.kv.redis_server import RedisServer

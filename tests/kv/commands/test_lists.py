@@ -13,10 +13,10 @@ from raftkv.kv.commands import lists as list_commands
 from raftkv.kv.commands.declaration import tagged_classes
 from raftkv.kv.commands.families import decode_members
 from raftkv.kv.commands.table import Command, encode_commands, find_spec, keys_of, parse_request
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END, LIST
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import OK, CommandError, Failure, Reply
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END, LIST
+from raftkv.kv.rows.store import Ranges, Writes
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types import list as list_elements
 from raftkv.kv.types.collection import prefix_end
 from raftkv.kv.types.list import MOVE_STEPS, row_at

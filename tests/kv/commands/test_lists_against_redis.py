@@ -9,8 +9,8 @@ import pytest
 
 from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END
 from raftkv.kv.replies import CommandError
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END
 from tests.kv.driver import Driver, arguments
 from tests.kv.redis_server import RedisServer
 from tests.scale import scaled

@@ -1,12 +1,12 @@
-"""OBJECT and MEMORY USAGE for every type. tests/router compares the replies for strings with a real redis-server."""
+"""OBJECT and MEMORY USAGE for every type. tests/node/router compares the replies for strings with a real redis-server."""
 
 import pytest
 
 from raftkv.kv.commands.generic import Inspect, MemoryUsage, ObjectSubcommand
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.encoding import HASH, LIST, SET, SORTED_SET
-from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import CommandError
+from raftkv.kv.rows.encoding import HASH, LIST, SET, SORTED_SET
+from raftkv.kv.state.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from tests.kv.driver import empty_store
 from tests.kv.types.filling import fill
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from raftkv.kv.apply.expiry import MAX_PER_BATCH
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.expiry import MAX_PER_BATCH
 from tests.kv.driver import Driver, arguments, lower_limits
 from tests.kv.overdue_fields import LIVE, expiring, overdue
 from tests.objects.driven_node import DrivenNode

@@ -58,7 +58,6 @@ from raftkv.kv.commands.strings import (
 )
 from raftkv.kv.commands.table import SPECS, decode_logged, encode_commands, find_spec, keys_of, parse_request
 from raftkv.kv.commands.unsupported import UNSUPPORTED
-from raftkv.kv.keyspace import Changes, Keyspace
 from raftkv.kv.replies import (
     NO_ARRAY,
     OK,
@@ -71,6 +70,7 @@ from raftkv.kv.replies import (
     decode_replies,
     encode_replies,
 )
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from tests.documents.commands_table import OF_REDIS
 from tests.kv.driver import arguments, empty_store
 from tests.scale import scaled

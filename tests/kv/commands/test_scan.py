@@ -12,10 +12,10 @@ from raftkv.kv.algorithms.cursor import MAX_COUNT, MAX_STEPS
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.commands.generic import Scan
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.encoding import HASH_BYTES, header, value_key
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.rows.encoding import HASH_BYTES, header, value_key
+from raftkv.kv.rows.store import Store, Writes
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.state_machine import KvMachine
-from raftkv.kv.store import Store, Writes
 from raftkv.storage.state.rocksdb import RocksStore
 from tests.kv.driver import Driver, empty_store
 from tests.scale import scaled

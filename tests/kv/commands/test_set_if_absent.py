@@ -4,8 +4,8 @@ from itertools import product
 
 import pytest
 
-from raftkv.kv.cost_limits import LONG_BYTES
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.limits.cost_limits import LONG_BYTES
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.versions.numbers import MACHINE_VERSION
 from tests.kv.driver import Driver
 

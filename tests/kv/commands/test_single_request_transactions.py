@@ -3,8 +3,8 @@
 import pytest
 
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Reply
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.versions import v1_rules
 from tests.kv.commands.client_session import ID, once, opened
 from tests.kv.driver import Driver, arguments

@@ -4,13 +4,13 @@ import random
 
 import pytest
 
-from raftkv.kv import keyspace
 from raftkv.kv.commands import sort
 from raftkv.kv.commands.sort import Order, Sort, SortedElements
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.rows.encoding import COLLECTIONS_ROW, ELEMENTS, ELEMENTS_END
+from raftkv.kv.state import keyspace
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.versions import v1_rules
 from tests.kv.driver import Driver, lower_limits
 from tests.kv.redis_server import RedisServer

@@ -9,15 +9,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv.kv import cost_limits, keyspace
 from raftkv.kv.algorithms.floats import encode, from_sortable, sortable_after, to_sortable
 from raftkv.kv.batch import SessionBatch
 from raftkv.kv.commands.sorted_sets import PopMembers
 from raftkv.kv.commands.table import encode_commands, parse_request
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.encoding import SORTED_SET
-from raftkv.kv.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
+from raftkv.kv.limits import cost_limits
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import Failure, Pairs, Reply
+from raftkv.kv.rows.encoding import SORTED_SET
+from raftkv.kv.state import keyspace
+from raftkv.kv.state.keyspace import MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types import packed_zset
 from raftkv.kv.types.rank_index import settle_all

@@ -12,7 +12,7 @@ import pytest
 
 from raftkv.codec.resp import encode_reply
 from raftkv.kv.commands.table import SPECS
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.node.router.frontend.commands.command import describe
 from tests.kv.commands.collection_arguments import BOUNDS, EDGES, MEMBERS, SCORES, lengthened
 from tests.kv.driver import Driver

@@ -8,14 +8,14 @@ from typing import cast
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import pending_keys
 from raftkv.kv.commands import consumer_groups
 from raftkv.kv.commands.consumer_groups import group_of
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END, STRING, VALUES, VALUES_END, decode_value
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import NO_ARRAY, OK, CommandError, Failure, Named
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END, STRING, VALUES, VALUES_END, decode_value
+from raftkv.kv.state import pending_keys
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.state_machine import ApplyPhase
 from raftkv.kv.types import stream_groups
 from raftkv.kv.types.collection import Collection, decode_collection

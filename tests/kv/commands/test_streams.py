@@ -8,9 +8,9 @@ import pytest
 from raftkv.errors import StateDamaged
 from raftkv.kv.commands import streams as stream_commands
 from raftkv.kv.commands.streams import Append
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import Failure, Named
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types import stream as streams
 from raftkv.kv.types.stream import MAX_ID_PART, Id, Stream
 from tests.kv.driver import Driver, lower_limits, rows_of

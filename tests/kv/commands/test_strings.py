@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftkv.kv import keyspace
 from raftkv.kv.algorithms import decimals
 from raftkv.kv.algorithms.decimals import LARGEST, format_decimal, parse_decimal
 from raftkv.kv.batch import SessionBatch
@@ -20,10 +19,11 @@ from raftkv.kv.commands.lcs import MAX_STEPS
 from raftkv.kv.commands.strings import MAX_STRING_BYTES
 from raftkv.kv.commands.table import encode_commands, parse_request
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.cost_limits import Budget
-from raftkv.kv.encoding import LIST, Value, header, value_key
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.limits.cost_limits import Budget
 from raftkv.kv.replies import OK, Failure, Reply, Simple
+from raftkv.kv.rows.encoding import LIST, Value, header, value_key
+from raftkv.kv.state import keyspace
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.versions import v1_rules
 from tests.kv.driver import START_MS, Driver, batch, rows_of
 
@@ -582,7 +582,7 @@ def test_commands_of_one_entry_delete_everything_a_bounded_number_of_times(monke
 @pytest.mark.long
 def test_a_transaction_compares_a_bounded_number_of_strings(monkeypatch) -> None:
     """One that has no time for an LCS is refused, and the next has time again."""
-    monkeypatch.setattr("raftkv.kv.cost_limits.MAX_WORK", 750_000)
+    monkeypatch.setattr("raftkv.kv.limits.cost_limits.MAX_WORK", 750_000)
     driver = Driver()
     driver.write([b"set", b"a", b"x" * 1500], [b"set", b"b", b"y" * 1500])
     for count in (6, 5, 1):

@@ -16,9 +16,9 @@ from raftkv.kv.commands.strings import IncrementBy
 from raftkv.kv.commands.table import decode_logged, encode_commands, may_enter_log, parse_request
 from raftkv.kv.commands.task_completion import CompleteTask
 from raftkv.kv.commands.transactions import REPLIES_TOO_LARGE, REPLY_OMITTED, Transaction
-from raftkv.kv.cost_limits import TooSlowForLoop
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.limits.cost_limits import TooSlowForLoop
 from raftkv.kv.replies import NO_ARRAY, OK, Failure
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.versions import v1_rules
 from tests.kv.buggy_command import buggy
 from tests.kv.commands.transaction_client import Client, transaction

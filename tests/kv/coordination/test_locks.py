@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.kv.replies import OK
 from tests.kv.coordination.steps import write
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 
 @pytest.fixture

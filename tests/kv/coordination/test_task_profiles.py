@@ -10,7 +10,7 @@ from raftkv.kv.coordination import rows, task_profiles
 from raftkv.kv.replies import NO_ARRAY
 from tests.kv.coordination.steps import serve, write
 from tests.kv.driver import Driver, arguments
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 SERVED = ("1 q f", "2 q r f g", "2 r q g f", "1 r g h")
 

@@ -6,7 +6,7 @@ from raftkv.kv.coordination import rows, task_namespaces, tasks
 from raftkv.kv.replies import OK
 from tests.kv.coordination.steps import claim, enqueue, serve, write
 from tests.kv.driver import Driver
-from tests.router.harness import RouterHarness
+from tests.node.router.harness import RouterHarness
 
 
 @pytest.fixture

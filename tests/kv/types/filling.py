@@ -1,7 +1,7 @@
 """Fills collections without commands."""
 
-from raftkv.kv.encoding import HASH
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.rows.encoding import HASH
+from raftkv.kv.state.keyspace import Changes
 
 
 def fill(changes: Changes, key: bytes, elements: dict[bytes, bytes], kind: int = HASH) -> None:

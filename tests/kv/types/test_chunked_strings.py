@@ -6,14 +6,15 @@ import tracemalloc
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import cost_limits, expiry
+from raftkv.kv.apply import expiry
 from raftkv.kv.commands.strings import Get
 from raftkv.kv.commands.table import parse_request
-from raftkv.kv.encoding import CHUNKED_STRING, ELEMENTS, ELEMENTS_END, STRING, value_key
 from raftkv.kv.execute import apply_one
-from raftkv.kv.keyspace import Changes
+from raftkv.kv.limits import cost_limits
 from raftkv.kv.replies import NO_ARRAY, OK, Failure
+from raftkv.kv.rows.encoding import CHUNKED_STRING, ELEMENTS, ELEMENTS_END, STRING, value_key
 from raftkv.kv.shards.usage import database_usage
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types import chunked_string
 from raftkv.kv.types.chunked_string import CHUNKING, NO_CHUNKING
@@ -21,11 +22,11 @@ from raftkv.sim.checkers.chunks import check_chunks
 from tests.kv.commands.transaction_client import Client, transaction
 from tests.kv.driver import SESSION, arguments, batch, group
 from tests.kv.long_strings import KEYS, TINY, request
-from tests.lua.inline import shared_process
-from tests.lua.rig import Rig
-from tests.router.memory_store import MemoryRows
+from tests.kv.shards import machines
+from tests.node.router.memory_store import MemoryRows
 from tests.scale import scaled
-from tests.shards import machines
+from tests.server.lua.inline import shared_process
+from tests.server.lua.rig import Rig
 
 CHUNK = CHUNKING.chunk_bytes
 LONG = random.Random(0).randbytes(16 * CHUNK + 5)

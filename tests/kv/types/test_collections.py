@@ -7,10 +7,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.kv.commands.generic import Copy
-from raftkv.kv.cost_limits import Budget, TooSlowForLoop
-from raftkv.kv.encoding import COLLECTIONS_ROW, DELETIONS, ELEMENTS, HASH, SET, STRING, deletion_key
-from raftkv.kv.keyspace import FEW_ELEMENTS, MAX_INLINE_ELEMENTS, Changes, Keyspace
+from raftkv.kv.limits.cost_limits import Budget, TooSlowForLoop
 from raftkv.kv.replies import CommandError, Failure
+from raftkv.kv.rows.encoding import COLLECTIONS_ROW, DELETIONS, ELEMENTS, HASH, SET, STRING, deletion_key
+from raftkv.kv.state.keyspace import FEW_ELEMENTS, MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.types.collection import Collection, prefix_end
 from raftkv.kv.versions import v1_rules
 from raftkv.sim.env.store import ModelView

@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from raftkv.kv import cost_limits
 from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.keyspace import BUCKET_ROWS, Changes
+from raftkv.kv.limits import cost_limits
 from raftkv.kv.replies import Failure
+from raftkv.kv.state.keyspace import BUCKET_ROWS, Changes
 from raftkv.kv.types import conversion
 from raftkv.sim.checkers.ranks import check_indexes
 from tests.kv.database_requests import apply, parsed

@@ -6,13 +6,13 @@ from collections import Counter
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import cost_limits
 from raftkv.kv.algorithms.sampling import Draws, draw_one, draw_signed
 from raftkv.kv.commands.hashes import SetFields
 from raftkv.kv.commands.sets import AddMembers
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END, HASH, SET, VALUES, VALUES_END, decode_value
-from raftkv.kv.keyspace import Changes, Keyspace
+from raftkv.kv.limits import cost_limits
 from raftkv.kv.replies import CommandError, Reply, SetReply
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END, HASH, SET, VALUES, VALUES_END, decode_value
+from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.types import hash_set, packed
 from raftkv.kv.types.collection import Collection, decode_collection
 from tests.kv.driver import Driver, arguments, empty_store

@@ -5,11 +5,11 @@ import random
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv import cost_limits
 from raftkv.kv.commands.sorted_sets import AddMembers, GetScores
-from raftkv.kv.encoding import ELEMENTS, ELEMENTS_END, SORTED_SET, VALUES, VALUES_END, decode_value
-from raftkv.kv.keyspace import BUCKET_ROWS, Changes, Keyspace
+from raftkv.kv.limits import cost_limits
 from raftkv.kv.replies import CommandError
+from raftkv.kv.rows.encoding import ELEMENTS, ELEMENTS_END, SORTED_SET, VALUES, VALUES_END, decode_value
+from raftkv.kv.state.keyspace import BUCKET_ROWS, Changes, Keyspace
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.types import packed_zset, zset
 from raftkv.kv.types.collection import Collection, decode_collection

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 import raftkv
 from raftkv.errors import UnknownFormat
 from raftkv.net.loopback import HOST, Ports
-from tests.history.commands import main, position, run
+from tests.admin.history.commands import main, position, run
 from tests.waiting import run_program
 
 pytestmark = pytest.mark.long

@@ -10,7 +10,7 @@ import pytest
 import raftkv
 from raftkv import ReplicatedCounter, ReplicatedDict, ReplicatedList, ReplicatedSet, aio
 from raftkv.client.transaction import Attempt
-from raftkv.server.local_reads import TransactionReader
+from raftkv.server.clients.local_reads import TransactionReader
 from raftkv_cli.devcluster.processes import HOST, Ports
 from tests.objects.conftest import node_at
 from tests.objects.transactions.conftest import elsewhere

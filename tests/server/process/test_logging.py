@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import structlog
 
+from raftkv.server.config.settings import Address, NodeSettings
 from raftkv.server.process.logging import configure_logging
-from raftkv.server.settings import Address, NodeSettings
 
 
 class Broken(io.StringIO):

@@ -18,7 +18,7 @@ import sys, threading
 from pathlib import Path
 from raftkv.server import server as node
 from raftkv.server.process import main as process
-from raftkv.server.settings import Address, NodeSettings
+from raftkv.server.config.settings import Address, NodeSettings
 
 class Hanging(node.Server):
     def stop(self):

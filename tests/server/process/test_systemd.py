@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.server.http import Check
+from raftkv.server.admin_port.http import Check
 from raftkv.server.process.systemd import FOUNDING_GRACE_SECONDS, Notifier
 from raftkv_cli.devcluster.processes import HOST, Ports
 

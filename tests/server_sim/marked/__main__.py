@@ -75,7 +75,7 @@ def main(root, *paths):
     os.dup2(2, 1)
     installation.install()
 
-    from raftkv.server import event_loop
+    from raftkv.server.runtime import event_loop
     from tests.server_sim.marked import processes
 
     event_loop.new_event_loop = EventLoop

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 from raftkv.backup.stores.location import LocalDirectory
 from raftkv.codec.handshake import BOOTSTRAP
-from raftkv.server import operator_client
+from raftkv.server.operations import operator_client
 from tests.server_sim.world import tcp
 from tests.server_sim.world.scheduler import current_process
 

@@ -55,8 +55,8 @@ def install():
             importlib.import_module(name)
 
     from raftkv.net import resolver
-    from raftkv.server import settings
-    from raftkv.server.client_connection import ClientConnection
+    from raftkv.server.clients.client_connection import ClientConnection
+    from raftkv.server.config import settings
     from raftkv.server.startup import data_directory
     from raftkv.storage.disk import Fingerprint, OsDisk
 

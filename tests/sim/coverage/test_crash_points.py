@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.kv.store import Ranges, Writes
+from raftkv.kv.rows.store import Ranges, Writes
 from raftkv.sim.cluster import Cluster, Run, simulate
 from raftkv.sim.coverage.crash_points import POINTS, Needs, point_of
 from raftkv.sim.coverage.hazards import HAZARDS

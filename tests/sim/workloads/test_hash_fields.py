@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from raftkv.kv import expiry
+from raftkv.kv.apply import expiry
 from raftkv.kv.types import hash_set
 from raftkv.sim.cluster import Run
 from raftkv.sim.workloads import hashes_and_sets

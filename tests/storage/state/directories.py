@@ -6,7 +6,7 @@ from itertools import count
 from pathlib import Path
 
 from raftkv.codec.peer_messages import FileInfo
-from raftkv.kv.store import Rows, Store
+from raftkv.kv.rows.store import Rows, Store
 from raftkv.raft.types import Configuration, Member, SnapshotMeta
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.sim.env.store import ModelEngine

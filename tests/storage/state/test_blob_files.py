@@ -13,8 +13,8 @@ import pytest
 
 from raftkv.backup.history.spans import STATE, Span
 from raftkv.errors import StateDamaged
-from raftkv.kv.encoding import STATE_LAYOUT, STATE_ROW
-from raftkv.kv.store import Store, Writes
+from raftkv.kv.rows.encoding import STATE_LAYOUT, STATE_ROW
+from raftkv.kv.rows.store import Store, Writes
 from raftkv.storage.state import reclaim
 from raftkv.storage.state.blob_files import MIN_VALUE_BYTES, list_blob_files
 from raftkv.storage.state.rocksdb import RocksStore, StoreSettings

@@ -25,7 +25,7 @@ from raftkv.errors import (
     UnknownFormat,
     Unreadable,
 )
-from raftkv.kv.store import Store
+from raftkv.kv.rows.store import Store
 from raftkv.raft.types import SnapshotMeta
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.storage.disk import File

@@ -7,7 +7,7 @@ import pytest
 
 from raftkv.codec.envelope import wrap
 from raftkv.errors import DiskFull, StorageError
-from raftkv.kv.store import Store
+from raftkv.kv.rows.store import Store
 from raftkv.sim.env.disk import Crashed, SimDisk, Survival
 from raftkv.storage.state.directory import CURRENT_MAGIC, FORMAT_VERSION, Current, StateDirectory
 from raftkv.storage.state.snapshot_staging import Staging

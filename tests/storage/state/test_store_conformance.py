@@ -1,4 +1,4 @@
-"""The contract of `raftkv.kv.store`, tested on RocksDB, on the simulator's model of it, and on the write-back cache.
+"""The contract of `raftkv.kv.rows.store`, tested on RocksDB, on the simulator's model of it, and on the write-back cache.
 
 All run the same tests. Crash behavior is tested with seeded randomness on the model, and with killed processes on
 RocksDB.
@@ -18,7 +18,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import Busy, Corrupt, DirectoryInUse, DiskFull, StateDamaged, StorageError
-from raftkv.kv.store import Store, Writes
+from raftkv.kv.rows.store import Store, Writes
 from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ROWS_FILE, ModelStore
 from raftkv.storage.descriptors import StoreLacksDescriptors

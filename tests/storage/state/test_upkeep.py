@@ -10,8 +10,8 @@ from pathlib import PurePath
 import pytest
 
 from raftkv.errors import StorageError
-from raftkv.kv.databases import SPACES
-from raftkv.kv.encoding import STATE_LAYOUT, STATE_ROW
+from raftkv.kv.rows.databases import SPACES
+from raftkv.kv.rows.encoding import STATE_LAYOUT, STATE_ROW
 from raftkv.storage.state import blob_files, checkpoints, reclaim, rocksdb
 from raftkv.storage.state.rocksdb import RocksStore, StoreSettings
 from raftkv.storage.usage import used_bytes

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from raftkv.errors import StateDamaged
-from raftkv.kv.store import ROW_KEYS, ROW_VALUES
+from raftkv.kv.rows.store import ROW_KEYS, ROW_VALUES
 from raftkv.storage.state.rocksdb import RocksStore
 
 KEYS = [b"k%04d" % number for number in range(300)]

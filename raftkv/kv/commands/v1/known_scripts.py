@@ -4,7 +4,7 @@ That version has no Lua interpreter. Each function repeats one script step by st
 one logged command, so it is atomic, as in Redis. There are two differences: a script that fails has no effect at all,
 and counters above 2^53 are returned exactly, where Lua would round them.
 
-Every command that a script calls is charged to the budget of the one logged command (`kv.cost_limits`).
+Every command that a script calls is charged to the budget of the one logged command (`kv.limits.cost_limits`).
 """
 
 import math
@@ -22,8 +22,8 @@ from raftkv.kv.commands import (
     sorted_sets,
     strings,
 )
-from raftkv.kv.keyspace import Changes
 from raftkv.kv.replies import CommandError, Pairs, Reply, fail, reply_bytes
+from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.versions import v4_names
 
 STEPS_PER_CALL: Final = 10

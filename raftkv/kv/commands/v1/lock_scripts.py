@@ -19,10 +19,10 @@ from typing import ClassVar, Final, NoReturn
 
 from raftkv.kv.arguments import INT64_MAX, NOT_AN_INTEGER, integer, parse_integer
 from raftkv.kv.command import Write
-from raftkv.kv.encoding import Value
-from raftkv.kv.keyspace import Changes
-from raftkv.kv.keyspace_values import string_of
 from raftkv.kv.replies import CommandError, Reply, fail
+from raftkv.kv.rows.encoding import Value
+from raftkv.kv.state.keyspace import Changes
+from raftkv.kv.state.keyspace_values import string_of
 
 RELEASE: Final = "c3f8721cbb97f72bc19e972846bd7aaf91901658"
 EXTEND: Final = "f335028e570b0f7f958d558097d9857b8dd9b09b"

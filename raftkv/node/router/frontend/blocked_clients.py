@@ -48,8 +48,8 @@ from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.registry import RegistryStream
 from raftkv.kv.commands.sessions import ENDED, Once
 from raftkv.kv.commands.table import decode_logged, encode_commands
-from raftkv.kv.encoding import SORTED_SET
 from raftkv.kv.replies import NO_ARRAY, Failure, Pushes, Reply
+from raftkv.kv.rows.encoding import SORTED_SET
 from raftkv.kv.versions.v1_rules import is_budget_refusal
 from raftkv.node.router.backup.held_replies import HoldingConnection
 from raftkv.node.router.connection import Connection

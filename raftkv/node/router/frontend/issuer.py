@@ -6,12 +6,12 @@ The connection's consistency settings (consistency.py) decide how fresh a read i
 from typing import Final
 
 from raftkv.kv.acl.users import DEFAULT
+from raftkv.kv.apply.deferral import is_unconditional
 from raftkv.kv.command import Command, Kind
 from raftkv.kv.commands.blocking import Blocking
 from raftkv.kv.commands.scripting import SCRIPT_MARKER
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.transactions import Transaction
-from raftkv.kv.deferral import is_unconditional
 from raftkv.kv.replies import Failure
 from raftkv.kv.scripts.interpreter import allowance_ms
 from raftkv.kv.scripts.requests import for_user

@@ -13,7 +13,7 @@ from raftkv.kv.command import MAX_KEY_BYTES, Command, Kind, Spec, Trait
 from raftkv.kv.commands.sessions import Once
 from raftkv.kv.commands.strings import RewrittenBytes
 from raftkv.kv.commands.table import SPECS, in_database, names_with, needed_version, parse_as, parse_request
-from raftkv.kv.cost_limits import LONG_BYTES
+from raftkv.kv.limits.cost_limits import LONG_BYTES
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.router.frontend.blocked_clients import blocking_in
 from raftkv.node.router.frontend.reads_between import joins_writes

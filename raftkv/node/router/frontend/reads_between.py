@@ -29,9 +29,9 @@ from raftkv.kv.command import Command, Kind, Read, Trait
 from raftkv.kv.commands.in_database import unwrapped
 from raftkv.kv.commands.short_read import MAX_ELEMENTS, ShortRead, as_short_read, may_be_limit_error
 from raftkv.kv.commands.table import SPECS, names_with
-from raftkv.kv.cost_limits import LONG_BYTES, TooSlowForLoop
-from raftkv.kv.keyspace import Keyspace
+from raftkv.kv.limits.cost_limits import LONG_BYTES, TooSlowForLoop
 from raftkv.kv.replies import Reply, reply_bytes
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.kv.state_machine import VISIT_BYTES
 from raftkv.node.router.connection import Connection, PendingRequests
 from raftkv.node.router.consistency import Level

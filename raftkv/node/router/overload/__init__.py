@@ -30,7 +30,7 @@ docs/internals/request-path.md#overload has an overview. These limits follow fro
   work. Small writes are never shed, because a bulk load looks like an overload.
 - A command is huge from 512 KiB. A connection's reply window grows to at most 32 MiB.
 - Unread replies have the budget `max_output_bytes`. Only a reply of more than 64 KiB is dropped for it. One long read
-  fails if it needs more than a tenth of the node's memory (`kv.background_keyspace`).
+  fails if it needs more than a tenth of the node's memory (`kv.state.background_keyspace`).
 - Each connection can exceed the budgets by one socket read, which is 256 KiB.
 
 Unread input hides a hang-up, so in a burst of long pipelines all clients can still time out. The node serves such

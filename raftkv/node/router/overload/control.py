@@ -10,8 +10,8 @@ from typing import Final, Protocol
 
 from raftkv.kv.command import Kind
 from raftkv.kv.commands.table import SPECS
-from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import Failure
+from raftkv.kv.rows.databases import DATABASES
 from raftkv.node.router.consistency import Ack, Safety
 from raftkv.node.router.interfaces import RouterSettings
 from raftkv.node.router.overload.departures import Departures, Writer

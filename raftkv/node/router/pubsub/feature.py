@@ -35,8 +35,8 @@ from raftkv.kv.command import ConnectionCommand
 from raftkv.kv.commands.functions import CountLibraries
 from raftkv.kv.commands.scripting import CountScripts
 from raftkv.kv.commands.table import check_subcommand, spec_of
+from raftkv.kv.limits.size_limits import MAX_CHANNEL_BYTES
 from raftkv.kv.replies import CommandError, Failure, Pushes, Reply, fail
-from raftkv.kv.size_limits import MAX_CHANNEL_BYTES
 from raftkv.node.router.connection import Connection, PendingRequests
 from raftkv.node.router.feature import Feature, Verdict, help_lines
 from raftkv.node.router.interfaces import ReplicaInterface, RouterSettings

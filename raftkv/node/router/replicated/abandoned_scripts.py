@@ -19,7 +19,7 @@ from msgspec import structs
 from raftkv.kv.command import Command
 from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.replies import Failure
-from raftkv.kv.script_cache import sha1_of
+from raftkv.kv.stored_scripts.script_cache import sha1_of
 from raftkv.node.router.replicated.pops import scripts_in
 
 RESENT: Final = Failure(

@@ -1,4 +1,4 @@
-"""Resubmits the commands that the state machine deferred because their entry was full (`kv.deferral`).
+"""Resubmits the commands that the state machine deferred because their entry was full (`kv.apply.deferral`).
 
 Deferred commands return to the front of the write queue, in order. The node then waits for its window to empty and
 keeps one session batch in flight at a time, so that nothing overtakes them. That batch is about twice as large as what

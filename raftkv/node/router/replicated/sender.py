@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 from raftkv.codec.peer_messages import ForwardWrites, WritesRefused
+from raftkv.kv.apply.growth import GrowthLimit
 from raftkv.kv.batch import SessionBatch
-from raftkv.kv.growth import GrowthLimit
 from raftkv.kv.replies import Failure
 from raftkv.node.router.interfaces import RouterSettings
 from raftkv.node.router.replicated.proposer import Proposer, StopReason

@@ -8,7 +8,7 @@ So the instances are reset after a dry run that did not enter the log, and in ea
 
 The proposer finds scripts by searching the encoded commands for a marker, so other writes pay no function call. The log's
 clock stands still during a dry run. So if anything is due to expire, the leader marks its read index as *early*, and a
-read that reaches expired data is repeated after the next entry (`kv.unless_expired`).
+read that reaches expired data is repeated after the next entry (`kv.reads.unless_expired`).
 """
 
 from collections.abc import Callable, Sequence

@@ -19,10 +19,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from raftkv.kv.access_log import Writers
 from raftkv.kv.acl.check import may_read_key
 from raftkv.kv.acl.users import User
 from raftkv.kv.batch import SessionBatch
+from raftkv.kv.state.access_log import Writers
 from raftkv.node.router.connection import Connection
 from raftkv.node.router.feature import Feature
 from raftkv.node.router.interfaces import ReplicaInterface, RouterSettings

@@ -1,13 +1,13 @@
 """`PendingReads`: follows each read from its dispatch until its keys are in the `KeyTable`.
 
 Invariant: a key is `outdated` if it has changed since the read, unless only the reader changed it under NOLOOP. For a
-read inside an entry, the entry's accesses (`kv.access_log`) show which changes came later.
+read inside an entry, the entry's accesses (`kv.state.access_log`) show which changes came later.
 """
 
 from collections.abc import Iterable, Mapping
 from itertools import takewhile
 
-from raftkv.kv.access_log import ANYONE, Access, Author, Writers
+from raftkv.kv.state.access_log import ANYONE, Access, Author, Writers
 from raftkv.node.router.replicated.read_execution import ReadExecutor
 from raftkv.node.router.tracking.backlog import cost_of
 from raftkv.node.router.tracking.tracker import TrackedRead, Tracker

@@ -4,7 +4,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from raftkv.kv.access_log import ANYONE
+from raftkv.kv.state.access_log import ANYONE
 from raftkv.node.router.tracking.tracker import Tracker
 
 DEFAULT_MAX_KEYS: Final = 1_000_000

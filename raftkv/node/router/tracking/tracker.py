@@ -55,7 +55,7 @@ class TrackedRead(Struct, eq=False):
     has_unknown_keys: bool = False
 
     def outdate(self, key: bytes, writer: int) -> None:
-        """Note that `writer` (see `kv.access_log.Writers`) has changed `key` after this read."""
+        """Note that `writer` (see `kv.state.access_log.Writers`) has changed `key` after this read."""
         if writer != self.tracker.connection.id:
             self.outdated.add(key)
             self.read_again.discard(key)

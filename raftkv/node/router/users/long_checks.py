@@ -16,8 +16,8 @@ from raftkv.kv.acl.check import Denial, denial
 from raftkv.kv.acl.owners import StoredOwners
 from raftkv.kv.acl.users import User
 from raftkv.kv.command import Read
-from raftkv.kv.keyspace import Keyspace
 from raftkv.kv.replies import Failure, Reply
+from raftkv.kv.state.keyspace import Keyspace
 from raftkv.node.router.connection import Connection
 from raftkv.node.router.interfaces import ReplicaInterface
 from raftkv.node.router.long_requests import LongRequest

@@ -16,9 +16,9 @@ from raftkv.kv.algorithms.cursor import check_pattern
 from raftkv.kv.algorithms.glob import Pattern
 from raftkv.kv.arguments import INT64_MAX, SYNTAX_ERROR, parse_integer, printable
 from raftkv.kv.commands import notifications
-from raftkv.kv.databases import DATABASES
 from raftkv.kv.notifications.flags import shown
 from raftkv.kv.replies import OK, Reply, fail
+from raftkv.kv.rows.databases import DATABASES
 from raftkv.node.router.connection import Connection, Handler
 from raftkv.node.router.frontend.commands.context import CommandContext
 from raftkv.node.router.frontend.commands.emulation import hides_cluster

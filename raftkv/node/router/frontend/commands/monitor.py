@@ -11,8 +11,8 @@ from typing import Final
 from raftkv.kv.acl.redaction import redacted
 from raftkv.kv.arguments import parse_integer
 from raftkv.kv.commands.table import find_spec, find_subcommand
-from raftkv.kv.databases import DATABASES
 from raftkv.kv.replies import OK, Reply, Simple
+from raftkv.kv.rows.databases import DATABASES
 from raftkv.node.router.connection import Connection, Handler
 from raftkv.node.router.interfaces import NodeFacts
 

@@ -1,9 +1,0 @@
-"""Commits everything that a router has queued."""
-
-from tests.router.harness import RouterHarness
-
-
-def commit_all(harness: RouterHarness) -> None:
-    """Until nothing more is proposed."""
-    while harness.replica.applied_index < len(harness.replica.log):
-        harness.commit()
