@@ -23,7 +23,7 @@ def _requirements():
         for path in (ROOT / place, *(ROOT / place).rglob("*")):
             if path.suffix in (".md", ".py", ".yaml", ".yml", ".service"):
                 for found in _COMMAND.finditer(path.read_text(encoding="utf-8")):
-                    words = shlex.split(re.sub(r"\{.*", "", found[1] or found[2]))  # without computed names
+                    words = shlex.split(re.sub(r"\{.*|--python \S+", "", found[1] or found[2]))  # no computed names
                     yield from ((word, path) for word in words if not word.startswith("-"))
 
 
