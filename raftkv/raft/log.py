@@ -48,7 +48,9 @@ class Log:
         self.last: Index = stored.last.index
         self.last_term: Term = stored.last.term
         self.committed: Index = stored.committed
-        self.applied: Index = max(stored.applied, self.begin.index) if stored.fenced is not None else stored.applied
+        self.applied: Index = (
+            max(stored.applied, self.begin.index) if stored.quarantined is not None else stored.applied
+        )
         self.persisted: Index = self.last
         self.emitted: Index = self.last
         """The newest entry that has been emitted in a Ready for writing."""

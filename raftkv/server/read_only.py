@@ -80,8 +80,8 @@ def readable_copy(original: Path, settings: NodeSettings, events: EventLogger) -
 def _apply_log(data: SurvivorData, original: Path, configuration: Configuration, events: EventLogger) -> SnapshotMeta:
     """Apply the whole log. The stored commit index lags, so acknowledged writes may follow it."""
     stored, machine = data.stored, data.machine
-    if stored.fenced is not None:
-        raise Corrupt(f"{original} has no usable state ({stored.fenced}); read the directory of another node")
+    if stored.quarantined is not None:
+        raise Corrupt(f"{original} has no usable state ({stored.quarantined}); read the directory of another node")
     last = stored.last.index
     if (stored.suspect or 0) > last:
         raise Corrupt(

@@ -58,7 +58,7 @@ def stored(
     incarnation: int = 101,
     tail: int | None = None,
     suspect: Index | None = None,
-    fenced: str | None = None,
+    quarantined: str | None = None,
 ) -> Stored:
     """Return n1's stored state: entries of `terms` after `begin`, of which the newest `tail` (default: all) are in
     memory."""
@@ -76,7 +76,7 @@ def stored(
         committed=start.index if committed is None else committed,
         applied=start.index if applied is None else applied,
         suspect=suspect,
-        fenced=fenced,
+        quarantined=quarantined,
     )
 
 

@@ -230,7 +230,7 @@ class Node:
             committed=max(disk.begin.index, min(max(disk.commit, self.flushed.index), disk.last.index)),
             applied=self.flushed.index,
             suspect=disk.uncertain_through,
-            fenced="the state store is lost" if self.lacks_state else None,
+            quarantined="the state store is lost" if self.lacks_state else None,
         )
 
     def start(self) -> None:

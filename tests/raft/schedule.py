@@ -394,7 +394,7 @@ class Scenario:
             return
         states = ", ".join(
             f"{node.name} {node.raft.role} t{node.raft.term} committed {node.raft.committed} machine {node.machine.index}"
-            f" suspect {node.raft.uncertain_through} fenced {node.raft.quarantined}"
+            f" suspect {node.raft.uncertain_through} quarantined {node.raft.quarantined}"
             for node in network.running
         )
         raise Violation("progress", f"no progress in {LIVENESS_TICKS} fault-free ticks: {states}")

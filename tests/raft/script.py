@@ -481,7 +481,7 @@ def facts_of(node: Node, log: list[EntryId]) -> dict[str, str]:
         "durable": str(raft.persisted_index) if raft.persisted_index != last else "",
         "members": configuration_text(raft.configuration),
         "suspect": str(raft.uncertain_through) if raft.uncertain_through is not None else "",
-        "fenced": raft.quarantined or "",
+        "quarantined": raft.quarantined or "",
         "reads": " ".join(f"{point.context}@{point.index}" for point in node.reads),
     }
 

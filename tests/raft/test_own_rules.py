@@ -341,7 +341,7 @@ def test_removed_leader_without_state_leads_as_a_last_resort() -> None:
         last=log[-1].id,
         configurations=((1, joint), (2, end(joint))),
         committed=1,
-        fenced="the state store is lost",
+        quarantined="the state store is lost",
     )
     raft = Raft(TEST_CONFIG, stored, random.Random(1))
     assert not raft.may_campaign

@@ -40,7 +40,7 @@ FIVE = formed("n1", "n2", "n3", "n4", "n5")
 def leading_without_state(configuration: Configuration = THREE) -> Raft:
     """n1 leads term 2 as the last resort, and its peers have said nothing since they voted. Its log is 6 and 7."""
     raft = bare(
-        1, begin=SnapshotMeta(5, 1, configuration), configuration=configuration, fenced="the state store is lost"
+        1, begin=SnapshotMeta(5, 1, configuration), configuration=configuration, quarantined="the state store is lost"
     )
     ticks(raft, PATIENCE)
     campaigns(raft)
@@ -74,7 +74,7 @@ def run(network: Network, ticks: int) -> None:
 
 def test_a_quarantined_node_campaigns_last() -> None:
     """It campaigns only after several election timeouts without a leader (rule electable-node)."""
-    raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
+    raft = bare(1, quarantined="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1))
     assert ticks(raft, PATIENCE - 1) == []
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 2))
@@ -96,7 +96,7 @@ def test_a_quarantined_former_leader_campaigns_last() -> None:
 
 def test_a_quarantined_node_is_no_successor() -> None:
     """A quarantined node ignores TimeoutNow."""
-    raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
+    raft = bare(1, quarantined="the state store is lost", begin=SnapshotMeta(5, 1, THREE))
     hears(raft, Heartbeat("n2", "n1", 1, 102, 0, 1), TimeoutNow("n2", "n1", 1, 102))
     assert role_of(raft) is Role.FOLLOWER
 
@@ -106,7 +106,11 @@ def test_doubts_about_the_log_are_never_set_aside(suspect: int | None, incarnati
     """A quarantined node that may have forgotten what it acknowledged, or whom it voted for, never campaigns (rules
     wiped-node, uncertain-tail)."""
     raft = bare(
-        1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, THREE), suspect=suspect, incarnation=incarnation
+        1,
+        quarantined="the state store is lost",
+        begin=SnapshotMeta(5, 1, THREE),
+        suspect=suspect,
+        incarnation=incarnation,
     )
     assert ticks(raft, 5 * PATIENCE) == []
 
@@ -114,7 +118,7 @@ def test_doubts_about_the_log_are_never_set_aside(suspect: int | None, incarnati
 def test_quarantined_sole_voter_does_not_campaign() -> None:
     """The only voter of a cluster has nothing to gain from leading without a state."""
     alone = formed("n1", learners=("n2",))
-    raft = bare(1, fenced="the state store is lost", begin=SnapshotMeta(5, 1, alone), configuration=alone)
+    raft = bare(1, quarantined="the state store is lost", begin=SnapshotMeta(5, 1, alone), configuration=alone)
     assert ticks(raft, 5 * PATIENCE) == []
 
 

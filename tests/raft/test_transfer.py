@@ -196,12 +196,12 @@ def test_an_order_from_anybody_but_the_leader_is_ignored() -> None:
     assert sent == [Vote("n1", peer, 2, 101, 1, 1, True) for peer in ("n2", "n3")]
 
 
-@pytest.mark.parametrize("doubt", ["suspect", "fenced", "learner", "wiped"])
+@pytest.mark.parametrize("doubt", ["suspect", "quarantined", "learner", "wiped"])
 def test_a_node_that_cannot_lead_ignores_the_order(doubt: str) -> None:
     """Learners, wiped nodes and nodes with uncertain data ignore TimeoutNow."""
     raft = {
         "suspect": lambda: bare(1, suspect=9),
-        "fenced": lambda: bare(1, fenced="the state is wrong"),
+        "quarantined": lambda: bare(1, quarantined="the state is wrong"),
         "learner": lambda: bare(1, configuration=formed("n2", "n3", learners=("n1",))),
         "wiped": lambda: bare(1, incarnation=999),
     }[doubt]()

@@ -34,7 +34,7 @@ class Directory:
         backup_keys: The writes that such a backup must have.
         is_foreign: Such a backup is of a cluster that was founded separately from the operator's.
         rival: The excuse under which its node has begun to lead another cluster than the operator's.
-        is_fenced: Its state has diverged, so `raftkv recover` refuses it.
+        is_quarantined: Its state has diverged, so `raftkv recover` refuses it.
         has_refused: Its node has exited because it met another cluster, or newer members.
     """
 
@@ -60,7 +60,7 @@ class Directory:
     backup_keys: list | None = None
     is_foreign: bool = False
     rival: str = ""
-    is_fenced: bool = False
+    is_quarantined: bool = False
     has_refused: bool = False
 
     def copy_to(self, path, *, is_snapshot):

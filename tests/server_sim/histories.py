@@ -86,7 +86,7 @@ def recover_newest(fleet):
 
 
 def _newness(fleet, directory):
-    is_usable = fleet.ledger.is_ours(directory) and directory.last.index and not directory.is_fenced
+    is_usable = fleet.ledger.is_ours(directory) and directory.last.index and not directory.is_quarantined
     return directory.last if is_usable else ()
 
 

@@ -371,5 +371,5 @@ def _stored(
         committed=min(max(log.committed, applied), log.last.index),
         applied=applied,
         suspect=log.uncertain_through,
-        fenced=quarantined,
+        quarantined=quarantined,
     )

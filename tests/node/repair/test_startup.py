@@ -58,15 +58,15 @@ def _apply(machine: KvMachine, entry: Entry) -> None:
 
 def test_every_combination_has_one_answer() -> None:
     """The decision depends only on where the state stands between the log's begin and end, on whether the terms agree
-    there, and on whether the state is fenced."""
-    for begin, last, applied, term_agrees, fenced in itertools.product(
+    there, and on whether the state is quarantined."""
+    for begin, last, applied, term_agrees, quarantined in itertools.product(
         range(5), range(5), range(7), (True, False), (True, False)
     ):
         if last < begin:
             continue
         log_term = (3 if term_agrees else 2) if begin <= applied <= last else None
-        decided = reconcile(begin, last, applied, 3, log_term, quarantined=fenced)
-        if fenced or applied < begin:
+        decided = reconcile(begin, last, applied, 3, log_term, quarantined=quarantined)
+        if quarantined or applied < begin:
             assert decided is Agreement.STATE_LOST
         elif applied > last or not term_agrees:
             assert decided is Agreement.RESET_LOG
@@ -80,7 +80,7 @@ def test_a_new_node_starts_from_the_bootstrap_configuration() -> None:
     stored = stored_state(IDENTITY, wal, machine, None)
     assert stored.snapshot == SnapshotMeta(0, 0, bootstrap_configuration(MEMBERS))
     assert stored.last == EntryId(0, 0)
-    assert stored.fenced is None
+    assert stored.quarantined is None
     assert stored.incarnation == 7
 
 
@@ -91,7 +91,7 @@ def test_the_rest_of_the_log_is_replayed() -> None:
     wal.write([LogWrite(1, HardState(1, "n1"), None, entries, 3)])
     _apply(machine, entries[0])
     stored = stored_state(IDENTITY, _reopened(wal), machine, None)
-    assert (stored.applied, stored.last.index, stored.committed, stored.fenced) == (1, 3, 3, None)
+    assert (stored.applied, stored.last.index, stored.committed, stored.quarantined) == (1, 3, 3, None)
     assert stored.configurations == ((1, FORMED),)
 
 
@@ -112,7 +112,7 @@ def test_a_state_before_the_logs_begin_is_lost() -> None:
     fresh.mkdir("state")
     machine = KvMachine(StateDirectory(fresh, ModelEngine(fresh), snapshot_meta_of).store)
     stored = stored_state(IDENTITY, _reopened(wal), machine, None)
-    assert stored.fenced == "the state store is lost"
+    assert stored.quarantined == "the state store is lost"
     assert stored.applied == stored.snapshot.index == 3
     assert stored.last.index == 4
 
@@ -129,7 +129,7 @@ def test_a_quarantined_state_decides_nothing() -> None:
         for entry in (wrong, *(_entry(index, 2) for index in range(2, in_state + 1))):
             _apply(machine, entry)
         stored = stored_state(IDENTITY, _reopened(wal), machine, "it differs")
-        assert stored.fenced == "it differs"
+        assert stored.quarantined == "it differs"
         assert (stored.snapshot.index, stored.applied, stored.committed, stored.last) == (0, 0, 1, EntryId(in_log, 1))
         assert stored.configurations == ((1, FORMED),)
 
@@ -197,12 +197,12 @@ def _corrupt_log(
     return disk, machine
 
 
-def _still_needed(disk: SimDisk, machine: KvMachine, fenced: str | None = None) -> list[int]:
+def _still_needed(disk: SimDisk, machine: KvMachine, quarantined: str | None = None) -> list[int]:
     """What is still corrupt after the state was asked."""
     with pytest.raises(LogCorrupt):
         Wal.open(disk, SETTINGS)
     log = CorruptLog.open(disk, SETTINGS)
-    discard_covered_entries(log, machine, fenced)
+    discard_covered_entries(log, machine, quarantined)
     left = [corrupt.index for corrupt in log.needed]
     log.close()
     return left
@@ -222,7 +222,7 @@ def test_a_corrupt_log_that_the_state_supersedes_needs_no_repair(
     stored = stored_state(IDENTITY, wal, machine, None)
     position = EntryId(len(states_terms), states_terms[-1])
     assert (stored.snapshot, stored.last) == (SnapshotMeta(position.index, position.term, FORMED), position)
-    assert (stored.applied, stored.committed, stored.fenced) == (position.index, position.index, None)
+    assert (stored.applied, stored.committed, stored.quarantined) == (position.index, position.index, None)
     assert stored.hard_state == HardState(2, None)
 
 
@@ -243,7 +243,7 @@ def test_a_corrupt_log_with_an_unknown_term_at_the_state_is_kept() -> None:
 
 
 def test_a_quarantined_state_does_not_supersede_a_corrupt_log() -> None:
-    """Nothing that a fenced state says of itself is believed."""
+    """Nothing that a quarantined state says of itself is believed."""
     disk, machine = _corrupt_log((1, 1, 1, 1, 1, 1), [2])
     assert _still_needed(disk, machine, "it differs") == [2]
 

@@ -25,14 +25,14 @@ WRONG = "the state here differs from the majority's at index 2: n2 leads term 1"
 
 
 class Forgetful(Replica):
-    """Fences itself and writes nothing down."""
+    """Quarantines itself and writes nothing down."""
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._quarantine_marker.mark = lambda reason: None  # type: ignore[method-assign]
 
 
-def test_a_fence_outlives_the_process() -> None:
+def test_a_quarantine_outlives_the_process() -> None:
     """A quarantined node restarts without a state, serves nothing, and keeps requesting a snapshot."""
     node = Node(SimDisk(random.Random(1)))
     assert (node.replica.applied_index, node.replica.ready_to_serve) == (4, True)
@@ -50,8 +50,8 @@ def _serves_after_a_restart(replica_type: type[Replica]) -> bool:
     return node.loses_power(replica_type).replica.ready_to_serve
 
 
-def test_a_fence_that_is_not_written_is_caught() -> None:
-    """Planted: a fence that only the process knows is gone when it is, and the wrong state is served again."""
+def test_a_quarantine_that_is_not_written_is_caught() -> None:
+    """Planted: a quarantine that only the process knows is gone when it is, and the wrong state is served again."""
     assert _serves_after_a_restart(Forgetful)
     assert not _serves_after_a_restart(Replica)
 
@@ -62,15 +62,15 @@ def test_a_leader_without_a_state_vouches_for_nothing() -> None:
     assert not healthy.replica.is_authoritative
     healthy.leads()
     assert healthy.replica.is_authoritative
-    fenced = Node(SimDisk(random.Random(1)))
-    fenced.is_quarantined()
-    for _ in range(LAST_RESORT_TIMEOUTS * fenced.replica.raft.config.election_ticks):
-        fenced.replica.tick(1)
-    fenced.leads()
-    assert (fenced.replica.raft.role, fenced.replica.is_authoritative) == (Role.LEADER, False)
+    quarantined = Node(SimDisk(random.Random(1)))
+    quarantined.is_quarantined()
+    for _ in range(LAST_RESORT_TIMEOUTS * quarantined.replica.raft.config.election_ticks):
+        quarantined.replica.tick(1)
+    quarantined.leads()
+    assert (quarantined.replica.raft.role, quarantined.replica.is_authoritative) == (Role.LEADER, False)
 
 
-def test_a_fence_takes_effect_before_it_is_durable() -> None:
+def test_a_quarantine_takes_effect_before_it_is_durable() -> None:
     """The disk may take its time: nothing is served meanwhile."""
     node = Node(SimDisk(random.Random(1)))
     node.is_quarantined(background=False)
@@ -95,7 +95,7 @@ def test_a_long_read_is_not_answered_from_a_wrong_state(rebuilt: bool) -> None:
     assert "CLUSTERDOWN" in str(told)
 
 
-def test_a_snapshot_ends_the_fence_for_good() -> None:
+def test_a_snapshot_ends_the_quarantine_for_good() -> None:
     """Once another state has taken the place of the wrong one the node serves, also after a restart."""
     node = Node(SimDisk(random.Random(1)))
     node.is_quarantined()
@@ -106,7 +106,7 @@ def test_a_snapshot_ends_the_fence_for_good() -> None:
     assert (node.replica.raft.quarantined, node.replica.ready_to_serve, node.replica.applied_index) == (None, True, 4)
 
 
-def test_a_late_fence_leaves_the_state_that_came_since() -> None:
+def test_a_late_quarantine_order_leaves_the_state_that_came_since() -> None:
     """A repeated quarantine order is ignored after the repair, unless it names an index reported from the new state."""
     node = Node(SimDisk(random.Random(1)))
     node.is_quarantined()
@@ -117,8 +117,8 @@ def test_a_late_fence_leaves_the_state_that_came_since() -> None:
     assert not node.replica.ready_to_serve
 
 
-def test_a_fence_that_found_no_space_is_tried_again() -> None:
-    """The node stays quarantined meanwhile, and the fence is on disk when there is space."""
+def test_a_quarantine_marker_that_found_no_space_is_tried_again() -> None:
+    """The node stays quarantined meanwhile, and the marker is on disk when there is space."""
     node = Node(SimDisk(random.Random(1)))
     node.disk.capacity_bytes = sum(map(len, node.disk.files().values()))
     node.is_quarantined()
@@ -130,7 +130,7 @@ def test_a_fence_that_found_no_space_is_tried_again() -> None:
     assert node.state.quarantined == WRONG
 
 
-def test_a_fence_that_cannot_be_written_stops_the_node() -> None:
+def test_a_quarantine_marker_that_cannot_be_written_stops_the_node() -> None:
     """An error of the disk is one, whatever was to be written."""
     node = Node(SimDisk(random.Random(1)))
     node.disk.fail_at(node.disk.operations + 3, StorageError("Input/output error"))
@@ -138,7 +138,7 @@ def test_a_fence_that_cannot_be_written_stops_the_node() -> None:
         node.is_quarantined()
 
 
-def test_a_fence_of_no_leader_is_no_fence() -> None:
+def test_only_the_leader_can_order_a_quarantine() -> None:
     """Only the leader compares, so only its word counts."""
     node = Node(SimDisk(random.Random(1)))
     node.replica.receive("n3", Quarantine(2, "n3 leads term 1"))
@@ -152,7 +152,7 @@ def _leader() -> Node:
     return node
 
 
-def _fences_itself_with_a_checkpoint(node: Node) -> None:
+def _quarantines_itself_with_a_checkpoint(node: Node) -> None:
     """A checkpoint is being sent when the leader finds that its state is wrong."""
     node.is_asked_for_a_snapshot()
     node.settle()
@@ -160,7 +160,7 @@ def _fences_itself_with_a_checkpoint(node: Node) -> None:
     node.finds_itself_wrong()
 
 
-def _fences_itself_while_making_a_checkpoint(node: Node) -> None:
+def _quarantines_itself_while_making_a_checkpoint(node: Node) -> None:
     """A checkpoint is about to be made when the leader finds that its state is wrong."""
     node.is_asked_for_a_snapshot()
     node.settle(background=False)
@@ -169,16 +169,16 @@ def _fences_itself_while_making_a_checkpoint(node: Node) -> None:
     node.settle()
 
 
-def _fences_itself_when_asked_for_a_checkpoint(node: Node) -> None:
+def _quarantines_itself_when_asked_for_a_checkpoint(node: Node) -> None:
     """The core has just said that a peer needs a snapshot, and nothing has been done about it."""
     node.is_asked_for_a_snapshot()
     node.finds_itself_wrong()
 
 
 MOMENTS = [
-    _fences_itself_with_a_checkpoint,
-    _fences_itself_while_making_a_checkpoint,
-    _fences_itself_when_asked_for_a_checkpoint,
+    _quarantines_itself_with_a_checkpoint,
+    _quarantines_itself_while_making_a_checkpoint,
+    _quarantines_itself_when_asked_for_a_checkpoint,
 ]
 
 

@@ -69,7 +69,7 @@ WEIGHTS = {
     "leave": 0.3,
     "busy": 1,
     "full": 0.5,
-    "fence": 0.3,
+    "quarantine": 0.3,
     "deafen": 1.5,
     "wait": 0.3,
     "roam": 12,
@@ -413,7 +413,7 @@ class Cluster:
         """A node installs a snapshot."""
         self.pick(number).jump()
 
-    def do_fence(self, number: int) -> None:
+    def do_quarantine(self, number: int) -> None:
         """A node is quarantined until it installs a snapshot. Leaders are skipped, because they step down first."""
         node = self.pick(number)
         if node.role is not Role.LEADER:

@@ -64,7 +64,7 @@ def test_no_token_is_issued_again_and_the_earlier_data_is_kept(tmp_path):
         assert token_of(node) > highest
     kept = OsDisk(copy / "set-aside-1")
     with open_survivor(kept, load_identity(kept), event_logger()) as data:
-        assert (data.identity, data.stored.fenced) == (before, None)
+        assert (data.identity, data.stored.quarantined) == (before, None)
         assert 0 < data.stored.last.index < 100
 
 

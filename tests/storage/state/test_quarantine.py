@@ -49,7 +49,7 @@ def test_a_quarantine_ends_with_its_generation() -> None:
 
 
 def test_a_quarantine_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The leader that fences itself may be making a checkpoint of the wrong state at that moment, which takes long."""
+    """The leader that quarantines itself may be making a checkpoint of the wrong state at that moment, which takes long."""
     state = model(prepared(0))
     make = type(state.store).checkpoint
 
@@ -63,8 +63,8 @@ def test_a_quarantine_does_not_wait_for_a_checkpoint(monkeypatch: pytest.MonkeyP
 
 
 def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, str | None]]:
-    """A crash in every operation of a fence and the installation after it, with every fate of what was not synced: what
-    is found afterwards. Once the fence stood, the old state is never found without it."""
+    """A crash in every operation of a quarantine and the installation after it, with every fate of what was not synced: what
+    is found afterwards. Once the marker is written, the old state is never found without it."""
     outcomes = set()
     quarantined: list[bool] = []
 
@@ -87,7 +87,7 @@ def sweep(directory: type[StateDirectory] = StateDirectory) -> set[tuple[int, st
 
 @pytest.mark.long
 def test_a_crash_at_any_step_leaves_the_quarantine_or_the_new_state() -> None:
-    """Between the fence and the end of the installation no crash leaves the wrong state without its fence, or the new
+    """Between the quarantine and the end of the installation no crash leaves the wrong state without its marker, or the new
     one with it."""
     assert sweep() == {(2, None), (2, WRONG), (10, None)}
 
@@ -122,7 +122,7 @@ def test_a_kill_and_a_loss_of_power_later_leave_the_quarantine_or_the_new_state(
 
 
 class LiftedFirst(StateDirectory):
-    """Takes the fence away before the new state is in its place."""
+    """Removes the marker before the new state is in its place."""
 
     def install(self, staging: Staging) -> Store:
         self._switch(Current(self._current.generation, self._current.installed))
@@ -130,14 +130,14 @@ class LiftedFirst(StateDirectory):
 
 
 class Unsynced(StateDirectory):
-    """Remembers a fence without waiting for the disk."""
+    """Remembers a quarantine without waiting for the disk."""
 
     def quarantine(self, generation: str, reason: str) -> None:
         self._current = Current(generation, self._current.installed, reason)
 
 
 class Carried(StateDirectory):
-    """Puts the fence of the old state up for the new one."""
+    """Applies the marker of the old state to the new one."""
 
     def _switch(self, current: Current) -> None:
         quarantined = self._current.quarantined if hasattr(self, "_current") else None
@@ -145,15 +145,15 @@ class Carried(StateDirectory):
 
 
 @pytest.mark.parametrize("double", [LiftedFirst, Unsynced, Carried])
-def test_fences_that_fail_are_caught(double: type[StateDirectory]) -> None:
-    """Planted: a fence that goes too early, is not durable, or stays too long."""
+def test_quarantines_that_fail_are_caught(double: type[StateDirectory]) -> None:
+    """Planted: a marker that goes too early, is not durable, or stays too long."""
     with pytest.raises(AssertionError):
         sweep(double)
 
 
 @pytest.mark.parametrize("error", [StorageError("Input/output error"), DiskFull("no space left")])
 def test_an_error_at_any_step_of_a_quarantine_is_reported(error: StorageError) -> None:
-    """When `quarantine` returns the fence stands; when it raises, the next start finds it or does not, and the state is
+    """When `quarantine` returns, the marker is written; when it raises, the next start finds it or does not, and the state is
     whole."""
     outcomes = set()
     raised = True
@@ -177,7 +177,7 @@ def test_an_error_at_any_step_of_a_quarantine_is_reported(error: StorageError) -
 
 
 def test_a_lack_of_space_leaves_the_quarantine_to_be_tried_again() -> None:
-    """A fence that found no space changed nothing, and the same call succeeds later."""
+    """A marker that found no space changed nothing, and the same call succeeds later."""
     disk = prepared(0)
     state = model(disk)
     disk.capacity_bytes = sum(map(len, disk.files().values()))
@@ -190,7 +190,7 @@ def test_a_lack_of_space_leaves_the_quarantine_to_be_tried_again() -> None:
     assert model(disk).quarantined == WRONG
 
 
-def test_a_current_without_a_word_on_fences_has_none() -> None:
+def test_a_current_without_the_field_is_not_quarantined() -> None:
     """The field came later than the file."""
     disk = prepared(0)
     disk.put("state/CURRENT", wrap(CURRENT_MAGIC, FORMAT_VERSION, b"\x92\xacgen-00000001\xc0"))

@@ -224,7 +224,7 @@ def test_replies_never_leave_while_applying() -> None:
 
 
 def test_a_node_that_rebuilds_refuses() -> None:
-    """A fenced node answers reads and writes with CLUSTERDOWN at once, also those that wait, and says why."""
+    """A quarantined node answers reads and writes with CLUSTERDOWN at once, also those that wait, and says why."""
     harness = RouterHarness()
     harness.change(Role.FOLLOWER, None, 1)
     harness.do("INCR a", "GET a")
@@ -241,7 +241,7 @@ def test_a_node_that_rebuilds_refuses() -> None:
 
 
 def test_a_node_that_rebuilds_keeps_what_may_have_happened() -> None:
-    """Writes that left before the node was fenced are answered when the state is there again."""
+    """Writes that left before the node was quarantined are answered when the state is there again."""
     harness = RouterHarness()
     harness.follow()
     harness.do("INCR a")
