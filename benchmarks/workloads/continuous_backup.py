@@ -134,20 +134,20 @@ def _cpu_s_per_write(servers: Raftkv, load: Load) -> float:
     return (servers.cpu_with_all_children_s() - before_s) / requests
 
 
-def restore(directory: Path, recorder: Recorder, *, keys: int, pieces: int) -> None:
-    """Restore a full backup of `keys` and then `pieces` from a slow S3 server, and again with ten times the pieces."""
+def restore(directory: Path, recorder: Recorder, *, keys: int, segments: int) -> None:
+    """Restore a full backup of `keys` and then `segments` from a slow S3 server, and again with ten times as many."""
     source, results, writes = BackedUpNode(directory / "source", interval_ms=None), [], 0
     with s3_store() as store:
         store.delay_s = REQUEST_S
         with source:
             source.fill(keys)
         source.interval_ms = _SHORTEST_INTERVAL_MS
-        for count in (pieces, 10 * pieces):
-            recorder.set_status(f"writing {count:,} pieces")
-            writes += _write_pieces(source, count)
+        for count in (segments, 10 * segments):
+            recorder.set_status(f"writing {count:,} segments")
+            writes += _write_segments(source, count)
             files = [path for path in source.backups.rglob("*") if path.is_file()]
             store.objects = {str(path.relative_to(source.backups)): path.read_bytes() for path in files}
-            recorder.set_status(f"restoring {count:,} pieces")
+            recorder.set_status(f"restoring {count:,} segments")
             results.append(restored := _restore(directory / str(count), store))
             if restored.counter != writes or restored.keys < keys:
                 raise BenchmarkFailed(
@@ -155,7 +155,7 @@ def restore(directory: Path, recorder: Recorder, *, keys: int, pieces: int) -> N
                 )
             recorder.figure(f"{count:,} pieces: restore", restored.seconds, "s")
             recorder.figure(f"{count:,} pieces: peak memory", restored.peak_bytes / 1e6, "MB")
-            if count == pieces:
+            if count == segments:
                 recorder.set_status("downloading sequentially")
                 recorder.figure(SEQUENTIAL_RATIO, restored.seconds / _download_all(store), "times")
     few, many = results
@@ -163,8 +163,8 @@ def restore(directory: Path, recorder: Recorder, *, keys: int, pieces: int) -> N
     recorder.figure(MEMORY_RATIO, many.peak_bytes / few.peak_bytes, "times")
 
 
-def _write_pieces(source: BackedUpNode, count: int) -> int:
-    """Run the node and count until its backup has `count` pieces. Return the number of writes."""
+def _write_segments(source: BackedUpNode, count: int) -> int:
+    """Run the node and count until its backup has `count` segments. Return the number of writes."""
     [node], writes = source.nodes, 0
     with source:
         source.wait_until_backed_up(node)

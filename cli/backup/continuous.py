@@ -103,10 +103,10 @@ def described(replay: Replay) -> str:
     source, plan = replay.source, replay.plan
     group = "" if source.shards is None else f"the group {source.shards.group} of "
     base = "" if plan.base is None else f"the full backup {name_of(plan.base)} and "
-    pieces = f"{len(plan.pieces):,} {'log segment' if len(plan.pieces) == 1 else 'log segments'}"
+    segments = f"{len(plan.segments):,} {'log segment' if len(plan.segments) == 1 else 'log segments'}"
     return (
         f"{group}the cluster {source.cluster_name} as of {source.created:%Y-%m-%d %H:%M:%S}.{source.created_ms % 1000:03} "
-        f"UTC (entry {plan.place}): {base}{pieces}, {'not encrypted' if replay.log.passphrase is None else 'encrypted'}"
+        f"UTC (entry {plan.place}): {base}{segments}, {'not encrypted' if replay.log.passphrase is None else 'encrypted'}"
     )
 
 
@@ -117,5 +117,5 @@ def _document(replay: Replay) -> dict[str, object]:
         "source": replay.source,
         "log": replay.log.name,
         "base": None if replay.plan.base is None else name_of(replay.plan.base),
-        "pieces": len(replay.plan.pieces),
+        "pieces": len(replay.plan.segments),
     }

@@ -65,8 +65,8 @@ def _print_log(log: ListedLog) -> None:
         lines.append(("restored", f"from {log.parent}"))
     lines += [("gap" if one in log.gaps else "restorable", _period(one)) for one in sorted(log.periods + log.gaps)]
     lines += [("full backup", f"{backup.name}: {_size(backup)}") for backup in log.backups]
-    if log.pieces:
-        lines.append(("log segments", f"{log.pieces:,}, with {log.piece_bytes:,} bytes"))
+    if log.segments:
+        lines.append(("log segments", f"{log.segments:,}, with {log.segment_bytes:,} bytes"))
     print_line(f"{log.name} ({log.state})")
     for label, text in lines:
         print_line(f"  {label:<12} {text}")

@@ -6,7 +6,16 @@ from contextlib import suppress
 import msgspec
 
 from raftkv.backup.continuous import header
-from raftkv.backup.continuous.pieces import ROOT, Content, Keys, Piece, PieceCodec, Point, framed, parse_name
+from raftkv.backup.continuous.log_segments import (
+    ROOT,
+    Content,
+    Keys,
+    LogSegment,
+    LogSegmentCodec,
+    Point,
+    framed,
+    parse_name,
+)
 from raftkv.backup.history.spans import Record
 from raftkv.backup.stores.moved import decode_moves
 from raftkv.codec.envelope import wrap
@@ -18,13 +27,13 @@ from tests.fuzz.target import Target
 from tests.kv.driver import empty_store
 
 FILE, PAYLOAD, BODY, NAME, HEADER, MOVED = range(6)
-PIECE = Piece(9, 4, 6, "1" * 16, ROOT)
+SEGMENT = LogSegment(9, 4, 6, "1" * 16, ROOT)
 
 
 def _read(layer, data):
     if layer == NAME:
-        piece = parse_name(name := data.decode(errors="replace"))
-        expect(piece is None or str(piece) == name, "a piece would be read under another name")
+        segment = parse_name(name := data.decode(errors="replace"))
+        expect(segment is None or str(segment) == name, "a log segment would be read under another name")
     elif layer == MOVED:
         moves = decode_moves(data) or {}
         expect(all(isinstance(to, str) for to in moves.values()), "a new location is not text")
@@ -35,8 +44,10 @@ def _read(layer, data):
     else:
         file = data if layer == FILE else framed(bytes(16), 1, data if layer == PAYLOAD else zlib.compress(data, 0))
         with suppress(BackupError):
-            records = PieceCodec("log", Keys(None)).decode(PIECE, file).records
-            expect([record.index for record in records] == [5, 6], "a piece does not hold the entries of its name")
+            records = LogSegmentCodec("log", Keys(None)).decode(SEGMENT, file).records
+            expect(
+                [record.index for record in records] == [5, 6], "a log segment does not hold the entries of its name"
+            )
 
 
 def run(data):
@@ -48,11 +59,11 @@ def run(data):
 def seeds():
     """Return a valid input for each layer. Stored blocks are the same in every version of zlib."""
     content = Content(Point(4, 7, b"a"), 0, [Record(5, 1, 1, b"x", 8, b""), Record(6, 1, 1, b"y", 9, b"b")])
-    body = msgspec.msgpack.encode((f"log/{PIECE}", content))
+    body = msgspec.msgpack.encode((f"log/{SEGMENT}", content))
     payload = zlib.compress(body, 0)
     ancestor = header.Ancestor("raftkv-log-00000000-00000000", (9, 6), 6, 10)
     about = msgspec.json.encode(header.Header(source_of(empty_store()), (ancestor,)))
-    inputs = (framed(bytes(16), 1, payload), payload, body, str(PIECE).encode(), about, b'{"raftkv": "s3://new"}')
+    inputs = (framed(bytes(16), 1, payload), payload, body, str(SEGMENT).encode(), about, b'{"raftkv": "s3://new"}')
     return [bytes([layer]) + data for layer, data in enumerate(inputs)]
 
 

@@ -7,14 +7,14 @@ The structs are the JSON of `raftkv backup list`.
 from collections.abc import Callable, Iterator
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from raftkv.admin.backup.periods import Period, gaps_between, restorable_periods
 from raftkv.backup.continuous.catalog import Catalog, is_fork
 from raftkv.backup.continuous.header import LOG_NAME
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import OtherKey
+from raftkv.backup.continuous.log_segments import OtherKey
 from raftkv.backup.continuous.rereading import Pruned, choosing_again
 from raftkv.backup.full.archive import Progress, find_manifest, no_progress
 from raftkv.backup.full.manifest import MANIFEST_FILE, Manifest
@@ -54,8 +54,8 @@ class ListedLog(Struct, frozen=True):
     rolled_back_to_ms: int | None
     periods: list[Period]
     gaps: list[Period]
-    pieces: int
-    piece_bytes: int
+    segments: int = field(name="pieces")
+    segment_bytes: int = field(name="piece_bytes")
     backups: list[FullBackup]
 
 
@@ -167,7 +167,7 @@ def _states(catalog: Catalog) -> dict[str, State]:
     return states
 
 
-def _listed(catalog: Catalog, log: Log, state: State, piece_bytes: int) -> ListedLog:
+def _listed(catalog: Catalog, log: Log, state: State, segment_bytes: int) -> ListedLog:
     source, periods = log.source, restorable_periods(log)
     return ListedLog(
         name=log.name,
@@ -178,8 +178,8 @@ def _listed(catalog: Catalog, log: Log, state: State, piece_bytes: int) -> Liste
         rolled_back_to_ms=log.header.rolled_back_to_ms if log.header else None,
         periods=periods,
         gaps=gaps_between(log, periods),
-        pieces=sum(1 for _ in log.newest_first()),
-        piece_bytes=piece_bytes,
+        segments=sum(1 for _ in log.newest_first()),
+        segment_bytes=segment_bytes,
         backups=[_full_backup(name, catalog.manifests[name]) for name in sorted(map(name_of, log.bases))],
     )
 

@@ -1,6 +1,6 @@
 """The periods of a log that can be restored, and the gaps between them.
 
-They follow from the names of the pieces. Only the pieces at their ends are read, so damage inside a file stays unseen.
+They follow from the names of the log segments. Only those at the ends are read, so damage inside a file stays unseen.
 """
 
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import DamagedPiece, OtherKey, Piece
+from raftkv.backup.continuous.log_segments import DamagedLogSegment, LogSegment, OtherKey
 from raftkv.backup.full.manifest import Source
 
 
@@ -30,14 +30,14 @@ class Period(Struct, frozen=True, order=True):
 
 
 class _Chain(NamedTuple):
-    """The pieces whose parents lead to `base`, or to the empty state. The oldest is first."""
+    """The segments whose parents lead to `base`, or to the empty state. The oldest is first."""
 
     base: Source | None
-    pieces: list[Piece]
+    segments: list[LogSegment]
 
 
 def restorable_periods(log: Log) -> list[Period]:
-    """Return the periods in order. A full backup without pieces is a period of one moment. Raises `BackupError`."""
+    """Return the periods in order. A full backup without segments is a period of one moment. Raises `BackupError`."""
     found = [Period(mark, mark) for mark in map(_mark_of, log.bases)]
     found += filter(None, (_period_of(log, chain) for chain in _chains(log)))
     periods: list[Period] = []
@@ -50,7 +50,7 @@ def restorable_periods(log: Log) -> list[Period]:
 
 
 def gaps_between(log: Log, periods: list[Period]) -> list[Period]:
-    """Return what lies between `periods`, and after them if the newest pieces cannot be reached."""
+    """Return what lies between `periods`, and after them if the newest segments cannot be reached."""
     if (newest := log.newest()) is None or not periods:
         return []
     gaps = [Period(earlier.end, later.start) for earlier, later in pairwise(periods)]
@@ -66,44 +66,44 @@ def _mark_of(base: Source) -> Mark:
 
 def _chains(log: Log) -> list[_Chain]:
     chains: list[_Chain] = []
-    by_piece: dict[str, _Chain] = {}
-    for piece in log.oldest_first(-1):
-        if (chain := by_piece.get(piece.parent)) is None:
-            base = min(_bases_in(log, piece), key=_mark_of, default=None)
-            if base is None and piece.after:
+    by_segment: dict[str, _Chain] = {}
+    for segment in log.oldest_first(-1):
+        if (chain := by_segment.get(segment.parent)) is None:
+            base = min(_bases_in(log, segment), key=_mark_of, default=None)
+            if base is None and segment.after:
                 continue
-            chains.append(chain := _Chain(base if piece.after else None, []))
-        chain.pieces.append(piece)
-        by_piece[piece.id] = chain
+            chains.append(chain := _Chain(base if segment.after else None, []))
+        chain.segments.append(segment)
+        by_segment[segment.id] = chain
     return chains
 
 
-def _bases_in(log: Log, piece: Piece) -> Iterator[Source]:
+def _bases_in(log: Log, segment: LogSegment) -> Iterator[Source]:
     for base in log.bases:
-        if piece.after <= base.index <= piece.last and (base.clock_ms or 0) <= piece.clock_ms:
+        if segment.after <= base.index <= segment.last and (base.clock_ms or 0) <= segment.clock_ms:
             yield base
 
 
 def _period_of(log: Log, chain: _Chain) -> Period | None:
-    timed = [piece for piece in chain.pieces if piece.clock_ms]  # a cluster's first entries have no time
+    timed = [segment for segment in chain.segments if segment.clock_ms]  # a cluster's first entries have no time
     if not timed:
         return None
     starts = _marks_in(log, timed[0]) if chain.base is None else [_mark_of(chain.base)]
-    starts = starts or sorted(_mark_of(base) for piece in timed[1:] for base in _bases_in(log, piece))
-    for piece in reversed(timed):
-        if starts and (marks := _marks_in(log, piece)):
+    starts = starts or sorted(_mark_of(base) for segment in timed[1:] for base in _bases_in(log, segment))
+    for segment in reversed(timed):
+        if starts and (marks := _marks_in(log, segment)):
             start, end = starts[0], max(starts[0], marks[-1])
             return Period(start, Mark(end.index, max(start.time_ms, end.time_ms)))  # a no-op has the last write's time
     return None
 
 
-def _marks_in(log: Log, piece: Piece) -> list[Mark]:
-    """Return the states in `piece`, or none if it is unreadable. Without its key, only the log's clock is known."""
+def _marks_in(log: Log, segment: LogSegment) -> list[Mark]:
+    """Return the states in `segment`, or none if it is unreadable. Without its key, only the log's clock is known."""
     try:
-        with suppress(DamagedPiece), log.unless_archived(piece):
-            content = log.read(piece)
-            points = map(content.point, range(piece.after, piece.last + 1))
+        with suppress(DamagedLogSegment), log.unless_archived(segment):
+            content = log.read(segment)
+            points = map(content.point, range(segment.after, segment.last + 1))
             return [Mark(point.index, point.clock_ms + content.offset_ms) for point in points if point.clock_ms]
     except OtherKey:
-        return [Mark(piece.last, piece.clock_ms)]
+        return [Mark(segment.last, segment.clock_ms)]
     return []

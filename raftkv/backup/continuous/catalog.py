@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from raftkv.backup.continuous.header import HEADER_FILE, LOG_NAME, Ancestor, log_name
 from raftkv.backup.continuous.log import Log
+from raftkv.backup.continuous.log_segments import Keys
 from raftkv.backup.continuous.parallel import in_parallel
-from raftkv.backup.continuous.pieces import Keys
 from raftkv.backup.continuous.rereading import Pruned
 from raftkv.backup.full.archive import SCHEDULED_NAME, find_manifest
 from raftkv.backup.full.manifest import MANIFEST_FILE, Manifest, Source, TornManifest
@@ -55,7 +55,7 @@ class Catalog:
     It does not read again the logs that the catalog `earlier` shows as continued.
 
     Attributes:
-        logs: by name. A cluster with only scheduled backups has a log without pieces.
+        logs: by name. A cluster with only scheduled backups has a log without segments.
         manifests: those of the logs' full backups, by name.
         unreadable: the error for each scheduled backup whose manifest cannot be read.
         unanswered: those of them for which the store has failed, so that they may be intact.
@@ -109,7 +109,7 @@ class Catalog:
         return any(short_id(name) in (own, *heirs) for name in later)
 
     def _assign_archived(self) -> None:
-        """Give each archived backup to the logs with its id. A run without pieces is known only from its heirs."""
+        """Give each archived backup to the logs with its id. A run without segments is known only from its heirs."""
         names = {*self.logs, *(one.log for log in self.logs.values() for one in log.ancestors)}
         by_id: dict[str, dict[str, str]] = {}
         for backup in self.archived:
@@ -154,7 +154,7 @@ class Catalog:
             ) from None
 
     def _is_pruned(self, now: Catalog) -> bool:
-        """Retention deletes pieces only after an older full backup, or after a log has got its first."""
+        """Retention deletes segments only after an older full backup, or after a log has got its first."""
         if self.manifests.keys() - now.manifests.keys() - now.unreadable.keys():
             return True
         if {*map(short_id, now.manifests)} - {*map(short_id, [*self.manifests, *self.unreadable])}:

@@ -28,12 +28,12 @@ class Ancestor(Struct, frozen=True):
     """A log from which a cluster descends, and how far it reached at the restore.
 
     Attributes:
-        newest: the `order` of its newest piece.
-        index: the highest entry of that piece and of its full backups.
+        newest: the `order` of its newest segment.
+        index: the highest entry of that segment and of its full backups.
         restored_us: the first index of its heir, which is usually the Unix time of the restore in microseconds. It is 0
             for a log that was set aside, from which nothing was restored.
         restored_ms: the wall clock at the restore. Release 0.8.0 records only `restored_us`.
-        intact_index: where the restore ended, if the newest piece was torn. Its upload may still have been running.
+        intact_index: where the restore ended, if the newest segment was torn. Its upload may still have been running.
         fence: the highest claim of any log at the restore. The holders of lower ones had been fenced.
         claim: the log's own, for when its files are archived. Releases before 0.10.0 do not record it.
         held_until_ms: the Unix time before which retention leaves it whole, if an operator has superseded it.

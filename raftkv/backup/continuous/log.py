@@ -1,4 +1,4 @@
-"""A *log*: the pieces of one epoch of a cluster, and its scheduled backups, which are the *bases* of a replay.
+"""A *log*: the log segments of one epoch of a cluster, and its scheduled backups, which are the *bases* of a replay.
 
 ::
 
@@ -21,21 +21,21 @@ from raftkv.backup.continuous.header import (
     decode_header,
     encode_header,
 )
-from raftkv.backup.continuous.parallel import in_parallel
-from raftkv.backup.continuous.pieces import (
+from raftkv.backup.continuous.log_segments import (
     ROOT,
     Content,
-    DamagedPiece,
+    DamagedLogSegment,
     Keys,
+    LogSegment,
+    LogSegmentCodec,
     OtherKey,
-    Piece,
-    PieceCodec,
-    TornPiece,
+    TornLogSegment,
     is_torn,
-    new_piece,
+    new_segment,
     parse_name,
     read_framed,
 )
+from raftkv.backup.continuous.parallel import in_parallel
 from raftkv.backup.full.archive import SCHEDULED_NAME, Backup
 from raftkv.backup.full.manifest import Source
 from raftkv.backup.full.pages import DATA_FILE
@@ -45,27 +45,27 @@ from raftkv.errors import BackupError
 from raftkv.support.slots import HOME
 
 PERIOD_MS: Final = 600_000
-"""The pieces of this long share a directory. At one a second, S3 lists them in one request."""
+"""The segments of this long share a directory. At one a second, S3 lists them in one request."""
 
 
-def directory_of(piece: Piece, log: Location) -> Location:
-    """Return the directory that holds `piece`."""
-    return log.child(str(piece.clock_ms // PERIOD_MS))
+def directory_of(segment: LogSegment, log: Location) -> Location:
+    """Return the directory that holds `segment`."""
+    return log.child(str(segment.clock_ms // PERIOD_MS))
 
 
-def download(log: Location, piece: Piece) -> bytes:
-    """Return the file of `piece`. Raises `DamagedPiece` if there is none, and otherwise `BackupError`."""
-    directory = directory_of(piece, log)
-    with reported(directory, f"read {piece} in"):
+def download(log: Location, segment: LogSegment) -> bytes:
+    """Return the file of `segment`. Raises `DamagedLogSegment` if there is none, and otherwise `BackupError`."""
+    directory = directory_of(segment, log)
+    with reported(directory, f"read {segment} in"):
         try:
-            with directory.read(str(piece)) as file:
+            with directory.read(str(segment)) as file:
                 return read_framed(file)
         except FileNotFoundError:
-            raise DamagedPiece(f"the log segment {directory}/{piece} is missing") from None
+            raise DamagedLogSegment(f"the log segment {directory}/{segment} is missing") from None
 
 
-def _pieces_among(names: Iterable[str]) -> list[Piece]:
-    return sorted(filter(None, map(parse_name, names)), key=lambda piece: (piece.order, piece), reverse=True)
+def _segments_among(names: Iterable[str]) -> list[LogSegment]:
+    return sorted(filter(None, map(parse_name, names)), key=lambda segment: (segment.order, segment), reverse=True)
 
 
 def _sizes_in(log: Location, period: int) -> dict[str, int]:
@@ -75,12 +75,12 @@ def _sizes_in(log: Location, period: int) -> dict[str, int]:
 
 
 class Log:
-    """The log `name` in the destination `root`. It lists each directory once, so it does not see later pieces.
+    """The log `name` in the destination `root`. It lists each directory once, so it does not see later segments.
 
     All methods block, and raise `BackupError`. `catalog` sets `header` and `bases`. `keys` saves deriving them again.
 
     Attributes:
-        archived: the store's error for each archived header, piece and manifest that has been met, by name.
+        archived: the store's error for each archived header, segment and manifest that has been met, by name.
     """
 
     def __init__(self, root: Location, name: str, passphrase: bytes | None, keys: Keys | None = None) -> None:
@@ -91,10 +91,10 @@ class Log:
         self.header: Header | None = None
         self.bases: list[Source] = []
         self.archived: dict[str, str] = {}
-        self._codec = PieceCodec(name, keys or Keys(passphrase))
+        self._codec = LogSegmentCodec(name, keys or Keys(passphrase))
         self._periods: list[int] | None = None
-        self._listed: dict[int, list[Piece]] = {}
-        self._torn: dict[Piece, bool] = {}
+        self._listed: dict[int, list[LogSegment]] = {}
+        self._torn: dict[LogSegment, bool] = {}
         self._made_period: int | None = None
 
     # Reading.
@@ -105,7 +105,7 @@ class Log:
         self.archived |= other.archived
 
     @contextmanager
-    def unless_archived(self, name: str | Piece) -> Iterator[None]:
+    def unless_archived(self, name: str | LogSegment) -> Iterator[None]:
         """Skip the rest of a block that reads the file `name`, if the store has archived that file."""
         try:
             yield
@@ -125,68 +125,68 @@ class Log:
             self._periods = sorted({int(name) for name in names if name.isdecimal()}, reverse=True)
         return self._periods
 
-    def pieces_in(self, period: int) -> list[Piece]:
-        """Return the pieces of one directory, newest first."""
+    def segments_in(self, period: int) -> list[LogSegment]:
+        """Return the segments of one directory, newest first."""
         if period not in self._listed:
             directory = self.location.child(str(period))
             with reported(directory, "list"):
-                self._listed[period] = _pieces_among(directory.names())
+                self._listed[period] = _segments_among(directory.names())
         return self._listed[period]
 
     def list_all(self) -> Iterator[int]:
         """List all directories now, several at once. Yield the bytes in each."""
         for period, sizes in zip(self.periods(), in_parallel(self.location, _sizes_in, self.periods()), strict=True):
-            self._listed[period] = _pieces_among(sizes)
+            self._listed[period] = _segments_among(sizes)
             yield sum(sizes.values())
 
-    def newest_first(self, not_after_ms: int | None = None) -> Iterator[Piece]:
-        """Yield the pieces up to a time on the log's clock. A directory is listed only when it is reached."""
+    def newest_first(self, not_after_ms: int | None = None) -> Iterator[LogSegment]:
+        """Yield the segments up to a time on the log's clock. A directory is listed only when it is reached."""
         for period in self.periods():
             if not_after_ms is None:
-                yield from self.pieces_in(period)
+                yield from self.segments_in(period)
             elif period <= not_after_ms // PERIOD_MS:
-                yield from (piece for piece in self.pieces_in(period) if piece.clock_ms <= not_after_ms)
+                yield from (segment for segment in self.segments_in(period) if segment.clock_ms <= not_after_ms)
 
-    def oldest_first(self, after_ms: int) -> Iterator[Piece]:
-        """Yield the pieces that end later than a time on the log's clock."""
+    def oldest_first(self, after_ms: int) -> Iterator[LogSegment]:
+        """Yield the segments that end later than a time on the log's clock."""
         for period in reversed(self.periods()):
             if period >= after_ms // PERIOD_MS:
-                yield from (piece for piece in reversed(self.pieces_in(period)) if piece.clock_ms > after_ms)
+                yield from (segment for segment in reversed(self.segments_in(period)) if segment.clock_ms > after_ms)
 
-    def newest(self) -> Piece | None:
-        """Return the newest piece, which may be damaged."""
+    def newest(self) -> LogSegment | None:
+        """Return the newest segment, which may be damaged."""
         return next(self.newest_first(), None)
 
-    def has(self, piece: Piece) -> bool:
-        """Return whether the file of `piece` exists now, without downloading it."""
-        directory = directory_of(piece, self.location)
-        with reported(directory, f"read {piece} in"), suppress(FileNotFoundError), directory.read(str(piece)):
+    def has(self, segment: LogSegment) -> bool:
+        """Return whether the file of `segment` exists now, without downloading it."""
+        directory = directory_of(segment, self.location)
+        with reported(directory, f"read {segment} in"), suppress(FileNotFoundError), directory.read(str(segment)):
             return True
         return False
 
-    def is_torn(self, piece: Piece) -> bool:
-        """Return whether the upload of `piece` was interrupted, or is still running."""
-        if piece not in self._torn:
-            with self.unless_archived(piece):  # a store that archives shows only complete uploads
-                self._torn[piece] = is_torn(download(self.location, piece))
-        return self._torn.setdefault(piece, False)
+    def is_torn(self, segment: LogSegment) -> bool:
+        """Return whether the upload of `segment` was interrupted, or is still running."""
+        if segment not in self._torn:
+            with self.unless_archived(segment):  # a store that archives shows only complete uploads
+                self._torn[segment] = is_torn(download(self.location, segment))
+        return self._torn.setdefault(segment, False)
 
     def has_torn_end(self) -> bool:
-        """Return whether the newest piece was torn when it was read."""
+        """Return whether the newest segment was torn when it was read."""
         return (newest := self.newest()) is not None and self._torn.get(newest, False)
 
-    def read(self, piece: Piece) -> Content:
-        """Return the checked content of `piece`."""
-        return self.decode(piece, download(self.location, piece))
+    def read(self, segment: LogSegment) -> Content:
+        """Return the checked content of `segment`."""
+        return self.decode(segment, download(self.location, segment))
 
-    def decode(self, piece: Piece, data: bytes) -> Content:
-        """Like `PieceCodec.decode`, with errors that name the file."""
+    def decode(self, segment: LogSegment, data: bytes) -> Content:
+        """Like `LogSegmentCodec.decode`, with errors that name the file."""
         try:
-            return self._codec.decode(piece, data)
+            return self._codec.decode(segment, data)
         except BackupError as error:
-            self._torn[piece] = isinstance(error, TornPiece)
+            self._torn[segment] = isinstance(error, TornLogSegment)
             raise type(error)(
-                f"cannot use the log segment {directory_of(piece, self.location)}/{piece}: {error}"
+                f"cannot use the log segment {directory_of(segment, self.location)}/{segment}: {error}"
             ) from error
 
     def read_header(self) -> Header | None:
@@ -225,19 +225,19 @@ class Log:
         return source.shards.group if source and source.shards else HOME
 
     def is_empty(self) -> bool:
-        """Return whether there is no full backup, and no piece other than interrupted first uploads."""
+        """Return whether there is no full backup, and no segment other than interrupted first uploads."""
         return not (self.bases or self._archived_backup_times()) and all(
-            (piece.parent == ROOT or self.header is None) and self.is_torn(piece) for piece in self.newest_first()
+            (segment.parent == ROOT or self.header is None) and self.is_torn(segment) for segment in self.newest_first()
         )
 
     def claim(self) -> str:
         """Return the claim of the log's writer; empty without `take_over`."""
         if (source := self.source) is not None:
             return source.claim or ""
-        for piece in self.newest_first():
-            with suppress(DamagedPiece):
-                with suppress(OtherKey), self.unless_archived(piece):
-                    return self.read(piece).claim or ""
+        for segment in self.newest_first():
+            with suppress(DamagedLogSegment):
+                with suppress(OtherKey), self.unless_archived(segment):
+                    return self.read(segment).claim or ""
                 break
         return ""
 
@@ -250,7 +250,7 @@ class Log:
 
     @property
     def is_rollback(self) -> bool:
-        """Whether a rollback has made the log, which then has one full backup and no pieces."""
+        """Whether a rollback has made the log, which then has one full backup and no segments."""
         return self.header is not None and self.header.rolled_back_to_ms is not None
 
     def as_ancestor(self) -> Ancestor:
@@ -259,8 +259,8 @@ class Log:
         return Ancestor(self.name, (clock_ms, last), max([last, *(base.index for base in self.bases)]))
 
     def reach(self) -> Ancestor:
-        """Like `as_ancestor`. A torn piece at the end does not count, because its upload may still be running."""
-        intact = next((piece for piece in self.newest_first() if not self.is_torn(piece)), None)
+        """Like `as_ancestor`. A torn segment at the end does not count, because its upload may still be running."""
+        intact = next((segment for segment in self.newest_first() if not self.is_torn(segment)), None)
         reach = replace(self.as_ancestor(), claim=self.claim() or None)
         if intact == self.newest():
             return reach
@@ -274,7 +274,7 @@ class Log:
         if newest is None:
             return max(times, default=None)
         offsets = [base.created_ms - base.clock_ms for base in self.bases[:1] if base.clock_ms]
-        with suppress(DamagedPiece, OtherKey), self.unless_archived(newest):
+        with suppress(DamagedLogSegment, OtherKey), self.unless_archived(newest):
             offsets = [self.read(newest).offset_ms]
         return max([newest.clock_ms + offsets[0], *times]) if offsets else None
 
@@ -287,7 +287,7 @@ class Log:
             return True
         if (intact := then.intact_index) is None:
             return False
-        later = takewhile(lambda piece: piece.last > intact, self.newest_first())
+        later = takewhile(lambda segment: segment.last > intact, self.newest_first())
         has_backup = any(base.index > intact and (base.clock_ms or 0) >= then.newest[0] for base in self.bases)
         return has_backup or not all(map(self.is_torn, later))
 
@@ -310,26 +310,26 @@ class Log:
         with self.location.create(HEADER_FILE) as file:
             file.write(encode_header(header))
 
-    def add(self, parent: str, content: Content) -> Piece:
-        """Write the piece that continues `parent`."""
-        piece = new_piece(parent, content)
-        data, directory = self._codec.encode(piece, content), directory_of(piece, self.location)
+    def add(self, parent: str, content: Content) -> LogSegment:
+        """Write the segment that continues `parent`."""
+        segment = new_segment(parent, content)
+        data, directory = self._codec.encode(segment, content), directory_of(segment, self.location)
         try:
             with reported(directory, "write to"):
-                if self._made_period == piece.clock_ms // PERIOD_MS:
-                    directory.put(str(piece), data)
+                if self._made_period == segment.clock_ms // PERIOD_MS:
+                    directory.put(str(segment), data)
                 else:
                     check_exists(self.root)
-                    with directory.create(str(piece)) as file:
+                    with directory.create(str(segment)) as file:
                         file.write(data)
         except BackupError:
-            self._delete_if_torn(piece)
+            self._delete_if_torn(segment)
             raise
-        self._made_period = piece.clock_ms // PERIOD_MS
-        return piece
+        self._made_period = segment.clock_ms // PERIOD_MS
+        return segment
 
-    def _delete_if_torn(self, piece: Piece) -> None:
+    def _delete_if_torn(self, segment: LogSegment) -> None:
         """An upload can fail and yet be complete. Another leader may then have continued it already."""
         with suppress(BackupError), reported(self.location, "delete in"):
-            if self.is_torn(piece):
-                directory_of(piece, self.location).delete(str(piece))
+            if self.is_torn(segment):
+                directory_of(segment, self.location).delete(str(segment))

@@ -1,8 +1,8 @@
-"""Deletes old pieces, and the backups of a cluster's ancestors. `raftkv.backup.full.retention` deletes its own backups.
+"""Deletes old log segments, and the backups of a cluster's ancestors. `full.retention` deletes its own backups.
 
 Invariants:
 
-- A piece is deleted only if it precedes every full backup of its log, so each of those can still be replayed on.
+- A segment is deleted only if it precedes every full backup of its log, so each of those can still be replayed on.
 - An ancestor loses nothing until its heir has a full backup, nor if it has written on since the restore without
   having been fenced.
 - A log loses nothing while the store fails to return one of its manifests, nor after it was set aside.
@@ -15,8 +15,8 @@ from collections import deque
 from raftkv.backup.continuous.catalog import Catalog, short_id
 from raftkv.backup.continuous.header import HEADER_FILE, Ancestor, Header, log_name
 from raftkv.backup.continuous.log import Log
+from raftkv.backup.continuous.log_segments import LogSegment
 from raftkv.backup.continuous.parallel import in_parallel
-from raftkv.backup.continuous.pieces import Piece
 from raftkv.backup.full.archive import delete_backup
 from raftkv.backup.full.manifest import Source
 from raftkv.backup.full.retention import first_of_periods, name_of
@@ -31,21 +31,23 @@ def check_all_read(catalog: Catalog, log: Log) -> None:
             raise BackupError(catalog.unreadable[name])
 
 
-def prune_pieces(log: Log) -> None:
-    """Delete the pieces before the oldest full backup, except the newest, which a leader continues."""
+def prune_segments(log: Log) -> None:
+    """Delete the segments before the oldest full backup, except the newest, which a leader continues."""
     if not log.bases:
         return
     newest = log.newest()
     for period in reversed(log.periods()):
-        pieces = log.pieces_in(period)
-        old = [piece for piece in pieces if piece != newest and all(_precedes(piece, base) for base in log.bases)]
-        _delete_pieces(log, period, old)
-        if len(old) < len(pieces):
+        segments = log.segments_in(period)
+        old = [
+            segment for segment in segments if segment != newest and all(_precedes(segment, base) for base in log.bases)
+        ]
+        _delete_segments(log, period, old)
+        if len(old) < len(segments):
             return
 
 
-def _precedes(piece: Piece, base: Source) -> bool:
-    return piece.order < (base.clock_ms, base.index) if base.clock_ms else piece.last < base.index
+def _precedes(segment: LogSegment, base: Source) -> bool:
+    return segment.order < (base.clock_ms, base.index) if base.clock_ms else segment.last < base.index
 
 
 def prune_ancestors(catalog: Catalog, heir: Header, keep: int, period_ms: int = 0) -> list[str]:
@@ -76,7 +78,7 @@ def prune_ancestors(catalog: Catalog, heir: Header, keep: int, period_ms: int = 
 
 
 def delete_whole_log(catalog: Catalog, log: Log) -> None:
-    """Delete the full backups, the pieces and the header of `log`."""
+    """Delete the full backups, the segments and the header of `log`."""
     _delete_backups(catalog, log, log.bases)
 
 
@@ -114,7 +116,7 @@ def _delete_backups(catalog: Catalog, log: Log, surplus: list[Source]) -> list[s
         delete_backup(catalog.location.child(name))
     log.bases = [base for base in log.bases if base not in surplus]
     if log.bases:
-        prune_pieces(log)
+        prune_segments(log)
     else:
         _delete_log(catalog, log)
     return names
@@ -130,19 +132,19 @@ def _delete_log(catalog: Catalog, log: Log) -> None:
         if short_id(name) == short_id(log.name):
             delete_backup(catalog.location.child(name))
     for period in reversed(log.periods()):
-        _delete_pieces(log, period, log.pieces_in(period))
+        _delete_segments(log, period, log.segments_in(period))
     with reported(log.location, "delete"):
         log.location.delete(HEADER_FILE)
         log.location.delete_if_empty()
 
 
-def _delete_pieces(log: Log, period: int, pieces: list[Piece]) -> None:
+def _delete_segments(log: Log, period: int, segments: list[LogSegment]) -> None:
     directory = log.location.child(str(period))
     with reported(directory, "delete in"):
-        deque(in_parallel(directory, _delete_piece, pieces[::-1]), maxlen=0)
-        if len(pieces) == len(log.pieces_in(period)):
+        deque(in_parallel(directory, _delete_segment, segments[::-1]), maxlen=0)
+        if len(segments) == len(log.segments_in(period)):
             directory.delete_if_empty()
 
 
-def _delete_piece(directory: Location, piece: Piece) -> None:
-    directory.delete(str(piece))
+def _delete_segment(directory: Location, segment: LogSegment) -> None:
+    directory.delete(str(segment))

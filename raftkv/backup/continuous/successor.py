@@ -1,7 +1,7 @@
 """Finds the *successor* of a fenced node, whose header says which of the node's last entries have survived.
 
-A log counts only once it has a piece. Its node has then verified its first full backup, and has afterwards seen no
-higher claim. So every later instance finds that log, and descends from it. Before that, a third instance may still
+A log counts only once it has a segment. Its node has then verified its first full backup, and has afterwards seen
+no higher claim. So every later instance finds that log, and descends from it. Before that, a third instance may still
 restore more of the fenced node's entries, or fewer.
 """
 
@@ -61,7 +61,7 @@ def _find_established(
 
 
 def _is_established(log: Log) -> bool:
-    if log.is_rollback:  # it never has a piece
+    if log.is_rollback:  # it never has a segment
         return bool(Catalog(log.root, None, short_id(log.name)).log(log.name).bases)
     return log.newest() is not None
 

@@ -1,6 +1,6 @@
 """Relates wall-clock times to the logs: which one was running at a moment, and what its own clock showed then.
 
-A log's clock counts elapsed time. Each piece records its *offset* to the wall clock, which changes when that is set.
+A log's clock counts elapsed time. Each segment records its *offset* to the wall clock, which changes when that is set.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -12,14 +12,14 @@ from typing import Final
 from raftkv.backup.continuous.catalog import Catalog
 from raftkv.backup.continuous.header import HEADER_FILE, Ancestor
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import Content, DamagedPiece, OtherKey, Piece
+from raftkv.backup.continuous.log_segments import Content, DamagedLogSegment, LogSegment, OtherKey
 from raftkv.backup.history.moments import shown
 from raftkv.backup.history.protocol import Moment, Place
 from raftkv.backup.stores.location import no_warning
 from raftkv.errors import BackupError
 
 OVERLAPPING: Final = 16
-"""How many neighbouring pieces are searched, because some may be torn or on side branches."""
+"""How many neighbouring segments are searched, because some may be torn or on side branches."""
 _TOLERANCE_MS: Final = 1_000
 
 
@@ -124,11 +124,11 @@ def _latest_offset(log: Log) -> int:
     return _first_offset(log, log.newest_first(), 0)
 
 
-def _first_offset(log: Log, pieces: Iterator[Piece], default_ms: int) -> int:
-    return next((content.offset_ms for content in _contents(log, pieces)), default_ms)
+def _first_offset(log: Log, segments: Iterator[LogSegment], default_ms: int) -> int:
+    return next((content.offset_ms for content in _contents(log, segments)), default_ms)
 
 
-def _contents(log: Log, pieces: Iterator[Piece]) -> Iterator[Content]:
-    for piece in islice(pieces, OVERLAPPING):
-        with suppress(DamagedPiece, OtherKey), log.unless_archived(piece):
-            yield log.read(piece)
+def _contents(log: Log, segments: Iterator[LogSegment]) -> Iterator[Content]:
+    for segment in islice(segments, OVERLAPPING):
+        with suppress(DamagedLogSegment, OtherKey), log.unless_archived(segment):
+            yield log.read(segment)

@@ -77,7 +77,7 @@ class Source(Struct, frozen=True, kw_only=True):
         founding: the founding id, if the state has one.
         incarnations: those of the members. Releases before 0.3.0 record neither of the two.
         shards: set if the cluster is sharded. The backup then holds only one group.
-        clock_ms: the log's clock at `index`, which places the backup among the pieces of a continuous backup.
+        clock_ms: the log's clock at `index`, which places the backup among the log segments of a continuous backup.
         claim: that of a node with `take_over`.
         begun_ms: that of the epoch's `Configuration`, if an operator has begun it.
         has_passphrase: set if the node has one for its own backups, so that a manual one needs one too.

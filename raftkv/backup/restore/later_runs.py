@@ -14,7 +14,7 @@ from msgspec import Struct
 from raftkv.backup.continuous.catalog import Catalog
 from raftkv.backup.continuous.header import Ancestor
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import DamagedPiece, OtherKey
+from raftkv.backup.continuous.log_segments import DamagedLogSegment, OtherKey
 from raftkv.backup.full.manifest import Source
 from raftkv.backup.history.spans import Record
 from raftkv.backup.restore.plan import Break, plan_end
@@ -62,14 +62,14 @@ def find_last_write(wal: LocalLog) -> LastWrite:
 
 
 def find_uploaded_write(log: Log) -> LastWrite | None:
-    """Return the newest write in the pieces of `log`, if one of their last entries is one. It blocks."""
+    """Return the newest write in the segments of `log`, if one of their last entries is one. It blocks."""
     searched = 0
     with suppress(OtherKey), log.unless_archived(log.name):
-        for piece in log.newest_first():
-            with suppress(DamagedPiece):
-                if record := next(filter(_is_write, reversed(log.read(piece).records)), None):
+        for segment in log.newest_first():
+            with suppress(DamagedLogSegment):
+                if record := next(filter(_is_write, reversed(log.read(segment).records)), None):
                     return LastWrite(record.index, decode_batch(record.payload).stamp_ms)
-            if (searched := searched + piece.last - piece.after) >= _MAX_ENTRIES_SEARCHED:
+            if (searched := searched + segment.last - segment.after) >= _MAX_ENTRIES_SEARCHED:
                 break
     return None
 
@@ -138,7 +138,7 @@ def _has_changed_since(catalog: Catalog, heir: Log, own: Log) -> bool:
     for _ in catalog.logs:
         if heir.is_rollback or not heir.ancestors or not (parent := heir.ancestors[0]).restored_us:
             break
-        elected = parent.restored_us + 1  # a leader's first entry holds no write, and may be in no piece
+        elected = parent.restored_us + 1  # a leader's first entry holds no write, and may be in no segment
         if _has_writes(heir, elected, heir.as_ancestor().index):
             break
         if parent.log == own.name:
@@ -152,9 +152,9 @@ def _has_changed_since(catalog: Catalog, heir: Log, own: Log) -> bool:
 def _has_writes(log: Log, after: int, last: int) -> bool:
     """Return whether an entry above `after`, up to `last`, may hold a write."""
     empty: set[int] = set()
-    for piece in takewhile(lambda piece: piece.last > after, log.newest_first()):
-        with suppress(DamagedPiece, OtherKey), log.unless_archived(piece):
-            records = [record for record in log.read(piece).records if after < record.index <= last]
+    for segment in takewhile(lambda segment: segment.last > after, log.newest_first()):
+        with suppress(DamagedLogSegment, OtherKey), log.unless_archived(segment):
+            records = [record for record in log.read(segment).records if after < record.index <= last]
             if any(map(_is_write, records)):
                 return True
             empty.update(record.index for record in records)

@@ -1,11 +1,11 @@
-"""Chooses the full backup and the pieces that lead to a moment of one log.
+"""Chooses the full backup and the log segments that lead to a moment of one log.
 
 Invariants:
 
-- A plan follows the parents back from its last piece. What a deposed leader, a torn upload or an abandoned past has
+- A plan follows the parents back from its last segment. What a deposed leader, a torn upload or an abandoned past has
   left is a side branch, to which no parent leads.
-- A full backup is the base only if the pieces have its digest at its index.
-- A plan never stops short in silence. A missing or damaged piece is an error. Only a torn last piece is a warning.
+- A full backup is the base only if the segments have its digest at its index.
+- A plan never stops short in silence. A missing or damaged segment is an error. Only a torn last segment is a warning.
 """
 
 from collections.abc import Callable, Iterator
@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import ROOT, Content, DamagedPiece, OtherKey, Piece, TornPiece
+from raftkv.backup.continuous.log_segments import ROOT, Content, DamagedLogSegment, LogSegment, OtherKey, TornLogSegment
 from raftkv.backup.continuous.times import OVERLAPPING, offset_near
 from raftkv.backup.full.manifest import Source
 from raftkv.backup.history.moments import shown, unix_time_advice
@@ -25,10 +25,10 @@ _CLOCK_TOLERANCE_MS: Final = 60_000
 
 
 class Plan(NamedTuple):
-    """Replay `pieces` on `base` up to `place`. Without a base, the first piece begins at the empty state."""
+    """Replay `segments` on `base` up to `place`. Without a base, the first segment begins at the empty state."""
 
     base: Source | None
-    pieces: list[Piece]
+    segments: list[LogSegment]
     place: Place
 
 
@@ -52,51 +52,53 @@ def make_plan(log: Log, moment: Moment | None, warn: Callable[[str], None]) -> P
         raise BackupError(f"{error}. {_advice(log, error.index)}{unix_time_advice(moment)}") from None
 
 
-def follow_parents(log: Log, tip: Piece, place: Place) -> Plan:
-    """Return the plan for `place` in the piece `tip`, from the latest base. Raises `Break` if none leads there."""
+def follow_parents(log: Log, tip: LogSegment, place: Place) -> Plan:
+    """Return the plan for `place` in the segment `tip`, from the latest base. Raises `Break` if none leads there."""
     whole = place.index - (place.commands is not None)
     bases = sorted(log.bases, key=lambda base: (base.index, base.created_ms), reverse=True)
-    pieces, older = [tip], log.newest_first(tip.clock_ms)
+    segments, older = [tip], log.newest_first(tip.clock_ms)
     while True:
-        piece = pieces[-1]
+        segment = segments[-1]
         for base in bases:
-            if piece.after <= base.index <= min(piece.last, whole) and _leads_through(log, piece, base, whole):
-                return Plan(base, pieces[::-1], place)
-        if piece.after == 0:
-            return Plan(None, pieces[::-1], place)
-        if piece.parent == ROOT:
-            raise Break(_gap_before(piece, log), piece.after)
-        if (parent := _parent_of(piece, older)) is None:
-            raise Break(f"the log segment that ends at entry {piece.after} is missing from {log.location}", piece.after)
-        pieces.append(parent)
+            if segment.after <= base.index <= min(segment.last, whole) and _leads_through(log, segment, base, whole):
+                return Plan(base, segments[::-1], place)
+        if segment.after == 0:
+            return Plan(None, segments[::-1], place)
+        if segment.parent == ROOT:
+            raise Break(_gap_before(segment, log), segment.after)
+        if (parent := _parent_of(segment, older)) is None:
+            raise Break(
+                f"the log segment that ends at entry {segment.after} is missing from {log.location}", segment.after
+            )
+        segments.append(parent)
 
 
-def _gap_before(piece: Piece, log: Log) -> str:
-    return f"{log.location} has a gap up to entry {piece.after}, and no full backup covers it"
+def _gap_before(segment: LogSegment, log: Log) -> str:
+    return f"{log.location} has a gap up to entry {segment.after}, and no full backup covers it"
 
 
-def _parent_of(piece: Piece, older: Iterator[Piece]) -> Piece | None:
-    return next((one for one in older if one.id == piece.parent and one.last == piece.after), None)
+def _parent_of(segment: LogSegment, older: Iterator[LogSegment]) -> LogSegment | None:
+    return next((one for one in older if one.id == segment.parent and one.last == segment.after), None)
 
 
-def _leads_through(log: Log, piece: Piece, base: Source, whole: int) -> bool:
-    """Return whether `base` is a state in `piece`, for a replay up to the entry `whole`."""
-    point = _read(log, piece).point(base.index)
+def _leads_through(log: Log, segment: LogSegment, base: Source, whole: int) -> bool:
+    """Return whether `base` is a state in `segment`, for a replay up to the entry `whole`."""
+    point = _read(log, segment).point(base.index)
     if point.digest:
         return point.digest.hex() == base.digest
-    # The uploader had copied this entry from its WAL. The replay checks the base at the end of the piece.
-    return piece.last <= whole and point.clock_ms == base.clock_ms
+    # The uploader had copied this entry from its WAL. The replay checks the base at the end of the segment.
+    return segment.last <= whole and point.clock_ms == base.clock_ms
 
 
-def _read(log: Log, piece: Piece) -> Content:
+def _read(log: Log, segment: LogSegment) -> Content:
     try:
-        return log.read(piece)
-    except DamagedPiece as error:
-        raise Break(str(error), piece.after) from error
+        return log.read(segment)
+    except DamagedLogSegment as error:
+        raise Break(str(error), segment.after) from error
 
 
 def _order_of(base: Source, offset_ms: int) -> tuple[int, int]:
-    """Return what compares with `Piece.order`. A node without a log records only when it made the backup."""
+    """Return what compares with `LogSegment.order`. A node without a log records only when it made the backup."""
     return base.clock_ms or base.created_ms - offset_ms, base.index
 
 
@@ -109,18 +111,18 @@ def _only(base: Source) -> Plan:
 
 def plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
     """Return the plan for the newest state of `log`. Raises `Break` or `OtherKey` if that cannot be restored."""
-    skipped: dict[Piece, BackupError] = {}
+    skipped: dict[LogSegment, BackupError] = {}
     tip, offset_ms = None, 0
-    for piece in log.newest_first():
+    for segment in log.newest_first():
         try:
-            tip, offset_ms = piece, log.read(piece).offset_ms
+            tip, offset_ms = segment, log.read(segment).offset_ms
             break
-        except DamagedPiece as error:
-            skipped[piece] = error
+        except DamagedLogSegment as error:
+            skipped[segment] = error
         except OtherKey as error:  # a later full backup may have this key
-            skipped[piece] = error
+            skipped[segment] = error
             break
-    # A backup from before the first batch has the clock 0. It precedes every later piece, whatever its wall clock said.
+    # A backup from before the first batch has the clock 0. It precedes every later segment, whatever its wall clock.
     bases = [base for base in log.bases if base.clock_ms != 0 or tip is None or not tip.clock_ms]
     base = max(bases, key=lambda base: _order_of(base, offset_ms), default=None)
     reached = max((0, 0) if tip is None else tip.order, (0, 0) if base is None else _order_of(base, offset_ms))
@@ -133,25 +135,25 @@ def plan_end(log: Log, warn: Callable[[str], None]) -> Plan:
 
 
 def _check_skipped(
-    log: Log, skipped: dict[Piece, BackupError], reached: tuple[int, int], warn: Callable[[str], None]
+    log: Log, skipped: dict[LogSegment, BackupError], reached: tuple[int, int], warn: Callable[[str], None]
 ) -> None:
-    """Raise unless each unusable piece beyond `reached` is torn, and follows that state directly."""
-    for piece, error in skipped.items():
-        if piece.order <= reached:
+    """Raise unless each unusable segment beyond `reached` is torn, and follows that state directly."""
+    for segment, error in skipped.items():
+        if segment.order <= reached:
             continue
         if isinstance(error, OtherKey):
             raise error
-        if not isinstance(error, TornPiece):
+        if not isinstance(error, TornLogSegment):
             raise Break(str(error), reached[1])
-        if piece.after > reached[1]:
-            if piece.parent == ROOT:
-                raise Break(_gap_before(piece, log), reached[1])
+        if segment.after > reached[1]:
+            if segment.parent == ROOT:
+                raise Break(_gap_before(segment, log), reached[1])
             raise Break(f"{error}, and the log segment before it is missing or damaged", reached[1])
         warn(f"{error}. Its upload was probably interrupted, so the log ends before it")
 
 
-def _plan_after(log: Log, tip: Piece, base: Source, later_ms: int, warn: Callable[[str], None]) -> Plan:
-    """Return the plan for a log whose newest full backup seems to be `later_ms` newer than its last piece."""
+def _plan_after(log: Log, tip: LogSegment, base: Source, later_ms: int, warn: Callable[[str], None]) -> Plan:
+    """Return the plan for a log whose newest full backup seems to be `later_ms` newer than its last segment."""
     if base.index == tip.last:
         return _only(base)
     if base.index < tip.last and not base.clock_ms:  # the wall clock of its node may have been ahead
@@ -173,34 +175,34 @@ def _plan_place(log: Log, place: Place) -> Plan:
     exact = [base for base in log.bases if Place(base.index) == place]
     base = max(exact, key=lambda base: base.created_ms, default=None)
     try:
-        piece = _piece_with(log, place)
-        plan = follow_parents(log, piece, place)
+        segment = _segment_with(log, place)
+        plan = follow_parents(log, segment, place)
     except Break, OtherKey:
         if base is None:
             raise
         return _only(base)
-    return _only(base) if base is not None and (base.clock_ms or 0) > piece.clock_ms else plan
+    return _only(base) if base is not None and (base.clock_ms or 0) > segment.clock_ms else plan
 
 
-def _piece_with(log: Log, place: Place) -> Piece:
+def _segment_with(log: Log, place: Place) -> LogSegment:
     problem = f"{log.location} does not hold position {place}"
     other_key = None
-    for piece in log.newest_first():
-        if piece.after < place.index <= piece.last:
+    for segment in log.newest_first():
+        if segment.after < place.index <= segment.last:
             try:
-                log.read(piece)
+                log.read(segment)
             except OtherKey as error:  # a leader with a new passphrase uploads earlier entries again
                 other_key = error
                 continue
-            except TornPiece as error:
-                if all(other.parent != piece.id for other in log.oldest_first(piece.clock_ms - 1)):
+            except TornLogSegment as error:
+                if all(other.parent != segment.id for other in log.oldest_first(segment.clock_ms - 1)):
                     continue
                 problem = str(error)
                 break
-            except DamagedPiece as error:
+            except DamagedLogSegment as error:
                 problem = str(error)
                 break
-            return piece
+            return segment
     else:
         if other_key is not None:
             raise other_key
@@ -213,19 +215,19 @@ def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
     before = next(log.newest_first(clock_ms), None)
     later = list(islice(log.oldest_first(clock_ms), OVERLAPPING))
     problem = f"{log.location} does not hold the state of {time}"
-    for piece in later:
+    for segment in later:
         try:
-            content = log.read(piece)
-        except DamagedPiece as error:
+            content = log.read(segment)
+        except DamagedLogSegment as error:
             problem = str(error)
             continue
-        index = max((one.index for one in content.records if one.clock_ms <= clock_ms), default=piece.after)
+        index = max((one.index for one in content.records if one.clock_ms <= clock_ms), default=segment.after)
         reached_ms = content.point(index).clock_ms
         if not 0 < reached_ms <= clock_ms:
             continue
         if before is not None and before.order > (reached_ms, index):  # that branch was abandoned only afterwards
             return follow_parents(log, before, Place(before.last))
-        return follow_parents(log, piece, Place(index))
+        return follow_parents(log, segment, Place(index))
     earlier = [base for base in log.bases if _order_of(base, offset_ms)[0] <= clock_ms]
     for base in earlier:
         is_latest = before is None or before.order <= _order_of(base, offset_ms)
@@ -245,7 +247,7 @@ def _plan_time(log: Log, wall_ms: int, warn: Callable[[str], None]) -> Plan:
 
 def _advice(log: Log, limit: int) -> str:
     """Return the next step for a log that cannot be followed beyond the entry `limit`."""
-    ends = {piece.last for piece in log.newest_first()} | {base.index for base in log.bases}
+    ends = {segment.last for segment in log.newest_first()} | {base.index for base in log.bases}
     while index := max((end for end in ends if end <= limit), default=0):
         try:
             _plan_place(log, Place(index))

@@ -2,7 +2,7 @@
 
 1. Load the newest state while the predecessor serves. So a wrong key or a damaged backup fences no node.
 2. Write a higher claim.
-3. Read the location again, and apply the remaining pieces.
+3. Read the location again, and apply the remaining log segments.
 4. Publish a new log, whose files all name the claim. Check the claim once more, before retention may run.
 
 Such a node refuses further members, sharding and `RAFTKV.ACK leader`, and its reply to HELLO has the field `take_over`.

@@ -5,11 +5,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftkv.backup.continuous.pieces import Content, Point
+from raftkv.backup.continuous.log_segments import Content, Point
 from raftkv.backup.history.spans import Record, Span
 
-PIECE_BYTES = 4 << 20
-"""A piece ends with the first entry that reaches this size and has a digest."""
+LOG_SEGMENT_BYTES = 4 << 20
+"""A segment ends with the first entry that reaches this size and has a digest."""
 
 
 class Entries(NamedTuple):
@@ -36,7 +36,7 @@ class Entries(NamedTuple):
         return Point(index, record.clock_ms, record.digest)
 
     def after(self, start: Point) -> Content | None:
-        """Return the content of the piece that follows `start`, or None if the history has a gap there."""
+        """Return the content of the segment that follows `start`, or None if the history has a gap there."""
         records: list[Record] = []
         size = 0
         for record in self._records(start.index):
@@ -45,7 +45,7 @@ class Entries(NamedTuple):
                 return Content(start, self.offset_ms, [*records, last])
             records.append(record)
             size += len(record.payload)
-            if size >= PIECE_BYTES and record.digest:
+            if size >= LOG_SEGMENT_BYTES and record.digest:
                 return Content(start, self.offset_ms, records)
         return None
 

@@ -26,9 +26,9 @@ def check_vacant(location: Location, passphrase: bytes | None, own: Source) -> N
 
 
 def arrive(location: Location, cluster_name: str, old: str) -> None:
-    """Refer restores to `old` before the cluster's first piece in `location`. Blocks, and raises `BackupError`.
+    """Refer restores to `old` before the cluster's first segment in `location`. Blocks, and raises `BackupError`.
 
-    The first pieces can hold an earlier state than the old location has.
+    The first segments can hold an earlier state than the old location has.
     """
     with reported(location, "list"), suppress(MissingBucket):
         if any(name.startswith(f"{cluster_name}-log-") for name in location.names()):

@@ -1,10 +1,10 @@
 """How far a node's continuous backup reaches. The event loop, the uploader and the schedule all use this one object.
 
-It is pure, and one lock guards it. A *chain* is a sequence of pieces in which each continues the one before.
+It is pure, and one lock guards it. A *chain* is a sequence of log segments in which each continues the one before.
 
 Invariants:
 
-- An uploaded piece counts only once a verified full backup, or the empty state, is known to lead to its chain.
+- An uploaded segment counts only once a verified full backup, or the empty state, is known to lead to its chain.
 - The result of a request is discarded if files were found missing after the request began.
 - Nothing counts while the log is known to be missing from listings, because a restore would not find it.
 """
@@ -13,18 +13,18 @@ import threading
 from collections import deque
 from typing import Final, NamedTuple
 
-from raftkv.backup.continuous.pieces import Piece
+from raftkv.backup.continuous.log_segments import LogSegment
 
 _MAX_UNVERIFIED: Final = 16
 
 
 class Mark(NamedTuple):
-    """The position at the start of a request. `tip` is the last piece that the node has uploaded, as leader of `term`."""
+    """The position at the start of a request. `tip` is the last segment that the node uploaded as leader of `term`."""
 
     losses: int = 0
     chain: int = 0
     term: int = 0
-    tip: Piece | None = None
+    tip: LogSegment | None = None
 
 
 class BackupPosition:
@@ -35,7 +35,7 @@ class BackupPosition:
         is_based: whether a restore reaches the tip.
         gap: why it does not, according to the last audit; otherwise empty.
         backup_index: the entry of the last full backup that this node has verified.
-        vanished: the last piece in a destination that has since disappeared.
+        vanished: the last segment in a destination that has since disappeared.
         is_unlisted: whether the last check found that a listing does not show the log.
     """
 
@@ -46,7 +46,7 @@ class BackupPosition:
         self.index = self.backup_index = 0
         self.is_based = self.is_unlisted = False
         self.gap = ""
-        self.vanished: Piece | None = None
+        self.vanished: LogSegment | None = None
 
     def unverified(self) -> list[str]:
         """Return the full backups that are running or have failed. They may look complete, and yet be deleted."""
@@ -58,7 +58,7 @@ class BackupPosition:
         with self._lock:
             self.index = index
 
-    def uploaded(self, tip: Piece, term: int) -> None:
+    def uploaded(self, tip: LogSegment, term: int) -> None:
         """The log now ends with `tip`, which this node has uploaded or read back."""
         with self._lock:
             mark = self.mark
@@ -76,7 +76,9 @@ class BackupPosition:
             if not gap:
                 self._count_chain()
                 return False
-            if began.tip is not None and began.tip.last <= self.backup_index:  # that backup does not need these pieces
+            if (
+                began.tip is not None and began.tip.last <= self.backup_index
+            ):  # that backup does not need these segments
                 return False
             if self.is_based:
                 self._forget()
@@ -99,11 +101,11 @@ class BackupPosition:
                 self._count_chain()
 
     def files_lost(self) -> None:
-        """Uploaded pieces are missing. Nothing counts until the next audit or full backup."""
+        """Uploaded segments are missing. Nothing counts until the next audit or full backup."""
         with self._lock:
             self._forget()
 
-    def destination_vanished(self, last: Piece) -> bool:
+    def destination_vanished(self, last: LogSegment) -> bool:
         """The whole log that ended with `last` is missing. Return whether that is new."""
         with self._lock:
             self._forget()
@@ -111,7 +113,7 @@ class BackupPosition:
             return is_new
 
     def destination_returned(self) -> None:
-        """The piece `vanished` is there again."""
+        """The segment `vanished` is there again."""
         with self._lock:
             self.vanished = None
 

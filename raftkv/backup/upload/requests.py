@@ -11,8 +11,8 @@ from raftkv.backup.continuous.catalog import Catalog, read_whole
 from raftkv.backup.continuous.claims import check_claim, delete_claims_below
 from raftkv.backup.continuous.header import HEADER_FILE, Header, log_name
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import Content, DamagedPiece, Keys, OtherKey, Piece, Point
-from raftkv.backup.continuous.retention import check_all_read, prune_ancestors, prune_pieces
+from raftkv.backup.continuous.log_segments import Content, DamagedLogSegment, Keys, LogSegment, OtherKey, Point
+from raftkv.backup.continuous.retention import check_all_read, prune_ancestors, prune_segments
 from raftkv.backup.continuous.successor import Successor, find_successor
 from raftkv.backup.full.manifest import Source
 from raftkv.backup.full.retention import name_of
@@ -185,18 +185,18 @@ class IsListed(Struct, frozen=True, tag=True):
 
 
 class ReadTip(Struct, frozen=True, tag=True):
-    """Reads back the newest intact piece up to the entry `last` that is not among `tried`, and returns its end."""
+    """Reads back the newest intact segment up to the entry `last` that is not among `tried`, and returns its end."""
 
-    result: ClassVar[Any] = tuple[Piece, Point] | None
+    result: ClassVar[Any] = tuple[LogSegment, Point] | None
     last: int
     tried: list[str]
 
-    def run(self, session: Session) -> tuple[Piece, Point] | None:
+    def run(self, session: Session) -> tuple[LogSegment, Point] | None:
         with suppress(OtherKey):
-            for piece in session.log.newest_first():
-                if piece.last <= self.last and piece.id not in self.tried:
-                    with suppress(DamagedPiece):
-                        return piece, session.log.read(piece).end
+            for segment in session.log.newest_first():
+                if segment.last <= self.last and segment.id not in self.tried:
+                    with suppress(DamagedLogSegment):
+                        return segment, session.log.read(segment).end
         return None
 
 
@@ -214,24 +214,24 @@ class ListBases(Struct, frozen=True, tag=True):
 
 
 class Add(Struct, frozen=True, tag=True):
-    """Uploads the piece that continues `parent`."""
+    """Uploads the segment that continues `parent`."""
 
-    result: ClassVar[Any] = Piece
+    result: ClassVar[Any] = LogSegment
     parent: str
     content: Content
 
-    def run(self, session: Session) -> Piece:
+    def run(self, session: Session) -> LogSegment:
         return session.log.add(self.parent, replace(self.content, claim=session.header.source.claim or None))
 
 
 class Has(Struct, frozen=True, tag=True):
-    """Returns whether all of `pieces` exist."""
+    """Returns whether all of `segments` exist."""
 
     result: ClassVar[Any] = bool
-    pieces: set[Piece]
+    segments: set[LogSegment]
 
     def run(self, session: Session) -> bool:
-        return all(map(session.log.has, sorted(self.pieces, key=str)))  # so that a simulation is repeatable
+        return all(map(session.log.has, sorted(self.segments, key=str)))  # so that a simulation is repeatable
 
 
 class CheckClaim(Struct, frozen=True, tag=True):
@@ -260,18 +260,18 @@ class FindSuccessor(Struct, frozen=True, tag=True):
 
 
 class Findings(Struct, frozen=True):
-    """Why a full backup is needed, or else the one at which a restore would begin, if any, and the `pieces` after it."""
+    """Why a full backup is needed, or else the one at which a restore would begin, if any, and the `segments` after it."""
 
     gap: str
     base: str = ""
-    pieces: int = 0
+    segments: int = 0
 
 
 class Audit(Struct, frozen=True, tag=True):
-    """Checks that a restore would reach the piece `tip` without the `unverified` full backups. It reads only one piece."""
+    """Checks that a restore would reach `tip` without the `unverified` full backups. It reads only one segment."""
 
     result: ClassVar[Any] = Findings
-    tip: Piece
+    tip: LogSegment
     unverified: list[str] = []
 
     def run(self, session: Session) -> Findings:
@@ -280,18 +280,18 @@ class Audit(Struct, frozen=True, tag=True):
         if self.tip not in log.newest_first(self.tip.clock_ms):
             return Findings(f"the log segment {self.tip} is missing from {log.location}")
         try:
-            base, pieces, _ = follow_parents(log, self.tip, Place(self.tip.last))
+            base, segments, _ = follow_parents(log, self.tip, Place(self.tip.last))
         except (Break, OtherKey) as error:
             return Findings(str(error))
         if base is None:
-            return Findings("", "", len(pieces))
+            return Findings("", "", len(segments))
         try:
             log.open_base(base)
         except BackupError as error:  # the passphrase may have changed
             return Findings(str(error))
         if not log.has_data_of(base):
             return Findings(f"the full backup {name_of(base)} has lost its data file")
-        return Findings("", name_of(base), len(pieces))
+        return Findings("", name_of(base), len(segments))
 
 
 class FindFork(Struct, frozen=True, tag=True):
@@ -318,7 +318,7 @@ class FindFork(Struct, frozen=True, tag=True):
 
 
 class Prune(Struct, frozen=True, tag=True):
-    """Deletes old pieces, and with `keep`, old backups of the ancestors. Returns the names of those backups."""
+    """Deletes old segments, and with `keep`, old backups of the ancestors. Returns the names of those backups."""
 
     result: ClassVar[Any] = list[str]
     keep: int | None
@@ -328,7 +328,7 @@ class Prune(Struct, frozen=True, tag=True):
         catalog = session.catalog(whole=self.keep is not None)
         log = catalog.log(session.log.name)
         check_all_read(catalog, log)
-        prune_pieces(log)
+        prune_segments(log)
         if claim := session.header.source.claim:
             delete_claims_below(log.root, claim)
         return [] if self.keep is None else prune_ancestors(catalog, session.header, self.keep, self.period_ms)

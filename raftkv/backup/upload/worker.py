@@ -1,7 +1,7 @@
 """Runs requests to the destination with a limit on their time without progress: in a thread, which may pass them on to a child process.
 
 A request that hangs is left to its thread, and its child is killed. The next request gets a new thread and a new
-session. If the old upload ends after all, its piece is a side branch.
+session. If the old upload ends after all, its log segment is a side branch.
 
 With `take_over`, clients wait for these requests. So a silent one is *hedged*: a second thread repeats it, and the first
 answer counts. Both copies begin within the call, so a listing still follows the upload before it.
@@ -27,9 +27,9 @@ from raftkv.errors import BackupError, Unavailable
 from raftkv.support.threads import NodeThread
 
 MAX_HUNG: Final = 8
-"""How many threads may hang. Each holds one piece."""
+"""How many threads may hang. Each holds one segment."""
 SLOWEST_BYTES_PER_S: Final = 100_000
-"""Buffers in the network can hide the progress of a whole piece. It counts as advancing for as long as this rate needs."""
+"""Buffers in the network can hide the progress of a whole segment. It counts as advancing for its time at this rate."""
 _LOADING_S: Final = 30.0
 """How long loading the library counts as advancing. On a throttled CPU, that takes many seconds."""
 HEDGE_AFTER_S: Final = 1.0

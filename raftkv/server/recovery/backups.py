@@ -93,9 +93,9 @@ def backup_holding(replay: Replay) -> Holding:
     """Return what a restore of `replay` would hold."""
     source, plan = replay.source, replay.plan
     term, until_ms = source.term, source.created_ms
-    for piece in reversed(plan.pieces):  # for a moment between two pieces, the last one only confirms the end
+    for segment in reversed(plan.segments):  # for a moment between two log segments, the last one only confirms the end
         with replay.catalog.reading():
-            content = replay.log.read(piece)
+            content = replay.log.read(segment)
         if records := [record for record in content.records if record.index <= plan.place.index]:
             term, until_ms = records[-1].term, max(records[-1].clock_ms + content.offset_ms, 0)
             break

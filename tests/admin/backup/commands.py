@@ -32,7 +32,7 @@ def fork(backups, directory):
     with logging_node(directory, backups, restore_if_empty=True) as production:
         production.client.set("side", "both")
         wait_for_backup(production)
-        wait_for_full_backup(backups)  # it replaces the first pieces, which the drill might be reading
+        wait_for_full_backup(backups)  # it replaces the first segments, which the drill might be reading
         with program(backups) as drill:
             drill.client.set("side", "drill")
         production.client.set("side", "production")

@@ -14,7 +14,7 @@ from tests.kv.driver import empty_store
 
 def running(cluster, *, has_log=True):
     cluster.back_up(has_log=has_log)
-    cluster.pieces(2 if has_log else 0)
+    cluster.segments(2 if has_log else 0)
     return cluster
 
 
@@ -66,20 +66,20 @@ def test_an_earlier_run_that_wrote_on_is_an_error():
         assert_start_is_refused(first.bucket)
 
 
-def test_the_late_piece_of_a_fenced_run_is_skipped():
+def test_the_late_segment_of_a_fenced_run_is_skipped():
     fenced = Claimant()
     header = Rollback(fenced.bucket.root, None, empty_store()).commit(None, fenced.bucket.now_ms * 1000)
-    fenced.pieces(1)
+    fenced.segments(1)
     archive(fenced)
     assert fenced.bucket.restored()[0] == header.source.index
 
 
-def test_old_pieces_of_the_newest_log_are_not_needed():
+def test_old_segments_of_the_newest_log_are_not_needed():
     cluster = Cluster()
     bucket = cluster.bucket
-    bucket.archived = set(map(bucket.path_of, cluster.pieces(2)))
-    cluster.pieces(1)
-    cluster.back_up(has_log=False)  # so that the pieces stay
-    cluster.pieces(2)
+    bucket.archived = set(map(bucket.path_of, cluster.segments(2)))
+    cluster.segments(1)
+    cluster.back_up(has_log=False)  # so that the segments stay
+    cluster.segments(2)
     assert bucket.restored() == bucket.restored(Time(bucket.now_ms)) == cluster.state
     assert list_backups(bucket.root, None).logs[0].periods[-1].end.index == cluster.state[0]

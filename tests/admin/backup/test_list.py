@@ -58,20 +58,20 @@ def test_exactly_the_listed_moments_can_be_restored(seed):
             assert restored_index(bucket, Time(mark.time_ms)) == mark.index
 
 
-def test_a_missing_piece_is_a_gap_until_the_next_full_backup():
+def test_a_missing_segment_is_a_gap_until_the_next_full_backup():
     cluster = Cluster()
     cluster.back_up()
-    cluster.bucket.lose(cluster.pieces(4)[1])
+    cluster.bucket.lose(cluster.segments(4)[1])
     listing = list_backups(cluster.bucket.root, None)
     assert entries(listing.logs[0].gaps) == [(2, 5)]
     assert "--at 2" in listing.restore_error
     cluster.back_up()
-    cluster.bucket.tear(cluster.pieces(2)[1])
+    cluster.bucket.tear(cluster.segments(2)[1])
     listing = list_backups(cluster.bucket.root, None)
     assert entries(listing.logs[0].periods) == [(1, 2), (5, 6)]
     assert (listing.restore[0].index, len(listing.warnings)) == (6, 1)
     sizes = [len(data) for path, data in cluster.bucket.files.items() if path.count("/") == 3]
-    assert (listing.logs[0].pieces, listing.logs[0].piece_bytes) == (len(sizes), sum(sizes))
+    assert (listing.logs[0].segments, listing.logs[0].segment_bytes) == (len(sizes), sum(sizes))
 
 
 def test_a_damaged_manifest_that_may_be_the_newest_fails_the_restore():
@@ -103,7 +103,7 @@ def test_each_log_has_its_place_in_the_line_of_descent():
 def test_an_encrypted_backup_is_listed_without_its_passphrase():
     cluster = Cluster(key=PASSPHRASE)
     cluster.back_up()
-    cluster.pieces(2)
+    cluster.segments(2)
     without, right, wrong = (list_backups(cluster.bucket.root, key) for key in (None, PASSPHRASE, PASSPHRASE * 2))
     assert (without.logs, without.restore) == (right.logs, right.restore)
     assert right.restore[0].index == 3

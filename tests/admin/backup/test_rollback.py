@@ -25,7 +25,7 @@ from tests.kv.driver import Driver, empty_store
 
 def running(cluster, writes=2):
     cluster.back_up()
-    cluster.pieces(writes)
+    cluster.segments(writes)
     return cluster
 
 
@@ -79,7 +79,7 @@ def test_a_program_that_writes_on_makes_a_fork_that_can_be_settled_either_way():
     for keeps_rollback in True, False:
         cluster = running(Cluster())
         bucket, plan = cluster.bucket, planned(cluster.bucket, Place(2))
-        cluster.pieces(1)
+        cluster.segments(1)
         rolled = log_name(plan.commit(None, bucket.now_ms * 1000).source)
         assert cluster.fork()
         with pytest.raises(BackupError):

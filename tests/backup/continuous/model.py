@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from raftkv.backup.continuous.catalog import Catalog
 from raftkv.backup.continuous.claims import claim_above, list_claims, write_claim
 from raftkv.backup.continuous.header import Header, log_name
-from raftkv.backup.continuous.pieces import Point
+from raftkv.backup.continuous.log_segments import Point
 from raftkv.backup.full.manifest import state_facts
 from raftkv.backup.full.pages import pages_of
 from raftkv.backup.full.retention import BackupSet
@@ -48,20 +48,20 @@ class Bucket:
         self.ids = count(1)
         self.root = Directory(self, "bucket")
 
-    def path_of(self, piece):
-        [path] = [path for path in self.files if path.endswith(f"/{piece}")]
+    def path_of(self, segment):
+        [path] = [path for path in self.files if path.endswith(f"/{segment}")]
         return path
 
-    def tear(self, piece):
-        path = self.path_of(piece)
+    def tear(self, segment):
+        path = self.path_of(segment)
         self.files[path] = self.files[path][:-3]
 
-    def corrupt(self, piece):
-        data = self.files[self.path_of(piece)]
-        self.files[self.path_of(piece)] = data[:-1] + bytes([data[-1] ^ 1])
+    def corrupt(self, segment):
+        data = self.files[self.path_of(segment)]
+        self.files[self.path_of(segment)] = data[:-1] + bytes([data[-1] ^ 1])
 
-    def lose(self, piece):
-        del self.files[self.path_of(piece)]
+    def lose(self, segment):
+        del self.files[self.path_of(segment)]
 
     def replay(self, at=None, *, log=None, key=None, warnings=None):
         """Return the replay, and the store that it has filled."""
@@ -204,7 +204,7 @@ class Cluster:
         return session
 
     def upload(self):
-        """Upload all entries, and return the last piece."""
+        """Upload all entries, and return the last segment."""
         entries, branch, self.branch = self.entries(), self.branch, None
         while branch is None or branch.end.index < entries.present.index:
             if branch is None or not branch.extend(entries):
@@ -212,8 +212,8 @@ class Cluster:
         self.branch = branch
         return branch.tip
 
-    def pieces(self, number):
-        """Upload `number` pieces of one new write each."""
+    def segments(self, number):
+        """Upload `number` segments of one new write each."""
         return [self.write() or self.upload() for _ in range(number)]
 
     def audit(self):
@@ -238,7 +238,7 @@ class Claimant(Cluster):
         super().__init__(bucket)
         self.claim = claim_above(max(list_claims(self.bucket.root), default=""))
         write_claim(self.bucket.root, self.claim)
-        self.pieces(2)
+        self.segments(2)
 
     @property
     def source(self):
@@ -276,7 +276,7 @@ def founded(bucket=None, incarnation=1):
 
 def running(cluster, keep_in_line=None):
     cluster.back_up(keep_in_line=keep_in_line)
-    cluster.pieces(2)
+    cluster.segments(2)
     return cluster
 
 

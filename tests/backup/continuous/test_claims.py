@@ -35,7 +35,7 @@ def take_over(bucket, before_publishing=lambda: None, held=""):
 
 def test_a_start_that_cannot_use_the_backup_fences_no_node():
     old = Claimant()
-    old.bucket.corrupt(old.pieces(2)[0])
+    old.bucket.corrupt(old.segments(2)[0])
     with pytest.raises(BackupError, match="damaged"):
         take_over(old.bucket)
     assert list_claims(old.bucket.root) == [old.claim]
@@ -43,7 +43,7 @@ def test_a_start_that_cannot_use_the_backup_fences_no_node():
 
 def test_the_pause_does_not_include_the_retries_for_a_failing_file_of_an_earlier_run(monkeypatch):
     old = Claimant()
-    old.pieces(2)
+    old.segments(2)
     old.back_up()
     take_over(old.bucket)
     earlier = catalog.Catalog(old.bucket.root, None)
@@ -83,17 +83,17 @@ def test_a_node_whose_claim_was_deleted_may_not_answer():
         check_claim(old.bucket.root, old.claim)
 
 
-def test_a_late_piece_of_a_deleted_log_is_no_fork():
+def test_a_late_segment_of_a_deleted_log_is_no_fork():
     old = Claimant()
     new = Claimant(old.bucket)
     for path in [path for path in old.bucket.files if old.log in path]:
         del old.bucket.files[path]
-    old.pieces(1)
+    old.segments(1)
     assert old.bucket.restored() == new.state
 
 
 def test_the_recording_with_claims_is_restored():
-    """Release 0.9.0 wrote it. The fenced instance uploaded a late piece. Never record it again."""
+    """Release 0.9.0 wrote it. The fenced instance uploaded a late segment. Never record it again."""
     root = locate(str(Path(__file__).parent / "format-1-claims"))
     replay, store = find_newest(root, None, "raftkv", pytest.fail), empty_store()
     replay.load(store)
@@ -105,7 +105,7 @@ def test_the_recording_with_claims_is_restored():
     assert fenced.read(fenced.newest()).claim == ancestor.fence < replay.log.claim()
 
 
-def test_a_successor_without_a_piece_does_not_count():
+def test_a_successor_without_a_segment_does_not_count():
     """Its full backup may yet fail its verification, or a third instance may have missed it."""
     old = Claimant()
     take_over(old.bucket)

@@ -22,7 +22,7 @@ def test_two_restores_of_one_ancestor_are_refused():
 def test_an_ancestor_that_wrote_on_is_refused_and_kept():
     first = running(Cluster())
     heir = heir_of(first)
-    first.pieces(1)
+    first.segments(1)
     assert_refused(first, running(heir, keep_in_line=1))
 
 

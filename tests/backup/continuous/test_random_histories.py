@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from raftkv.backup.continuous import pieces
+from raftkv.backup.continuous import log_segments
 from raftkv.backup.continuous.catalog import Catalog
 from raftkv.backup.history.protocol import Place, Time
 from raftkv.backup.upload import entries
@@ -92,15 +92,15 @@ class History:
         with suppress(BackupError):
             assert self.bucket.restored(Time(time_ms + self.rng.randrange(2))) == state
 
-    def damage_a_piece(self):
+    def damage_a_segment(self):
         """The restore is still complete, or warns, or fails with a position that can be restored."""
         self.catch_up()
         newest, *older = Catalog(self.bucket.root, None).log(self.cluster.log).newest_first()
-        piece, warnings = self.rng.choice([newest, *older[:6]]), []
-        damages = [self.bucket.tear, self.bucket.corrupt] + [self.bucket.lose] * (piece.order < newest.order)
+        segment, warnings = self.rng.choice([newest, *older[:6]]), []
+        damages = [self.bucket.tear, self.bucket.corrupt] + [self.bucket.lose] * (segment.order < newest.order)
         with patch.dict(self.bucket.files):
-            if self.bucket.files[self.bucket.path_of(piece)]:
-                self.rng.choice(damages)(piece)
+            if self.bucket.files[self.bucket.path_of(segment)]:
+                self.rng.choice(damages)(segment)
             try:
                 assert self.bucket.restored(warnings=warnings) == self.cluster.state or warnings
             except BackupError as error:
@@ -114,8 +114,8 @@ EVENTS = [event for name, event in vars(History).items() if not name.startswith(
 def run_history(seed):
     rng = random.Random(seed)
     with (
-        patch.object(entries, "PIECE_BYTES", rng.choice([1, 300, 1 << 20])),
-        patch.object(pieces.secrets, "token_hex", lambda size: rng.randbytes(size).hex()),
+        patch.object(entries, "LOG_SEGMENT_BYTES", rng.choice([1, 300, 1 << 20])),
+        patch.object(log_segments.secrets, "token_hex", lambda size: rng.randbytes(size).hex()),
     ):
         history = History(rng)
         for _ in range(40):

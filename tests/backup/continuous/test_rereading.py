@@ -48,10 +48,12 @@ def before_read(patch, number, disturb):
 def test_a_restore_succeeds_whenever_the_cluster_prunes(has_backup):
     for number in range(1, 100):
         cluster = founded()
-        cluster.pieces(2)
+        cluster.segments(2)
         before = (running(cluster) if has_backup else cluster).state
         with pytest.MonkeyPatch.context() as patch:
-            requests = before_read(patch, number, lambda cluster=cluster: (cluster.pieces(2), replace_backup(cluster)))
+            requests = before_read(
+                patch, number, lambda cluster=cluster: (cluster.segments(2), replace_backup(cluster))
+            )
             assert choosing_again(cluster.bucket.restored) >= before
         if len(requests) < number:
             return
@@ -70,8 +72,8 @@ def test_a_node_does_not_start_empty_because_the_only_backup_was_just_replaced()
 @pytest.mark.parametrize("harm", ["lose", "corrupt"])
 def test_damage_is_reported_although_the_cluster_writes_on(harm, monkeypatch):
     cluster = running(founded())
-    getattr(cluster.bucket, harm)(cluster.pieces(2)[0])
-    before_read(monkeypatch, 6, lambda: cluster.pieces(1))
+    getattr(cluster.bucket, harm)(cluster.segments(2)[0])
+    before_read(monkeypatch, 6, lambda: cluster.segments(1))
     with pytest.raises(BackupError, match="--at") as failure:
         cluster.bucket.restored()
     assert not isinstance(failure.value, Pruned)
@@ -101,7 +103,7 @@ def location(tmp_path, monkeypatch):
         if isinstance(listed.location, LocalDirectory):
             monkeypatch.setattr(catalog.Catalog, "choose", read)
             replace_backup(cluster)
-            cluster.pieces(1)
+            cluster.segments(1)
             copy_files()
         return read(listed, *arguments)
 

@@ -33,7 +33,7 @@ def test_retention_deletes_a_lower_claims_log_and_keeps_a_higher_ones():
     pruning, later = Instance(bucket), Instance(bucket)
     for instance in (earlier, pruning, later):
         instance.back_up()
-        instance.pieces(1)
+        instance.segments(1)
     prune_ancestors(Catalog(bucket.root, None), Header(pruning.source, ()), keep=24)
     assert Catalog(bucket.root, None).logs.keys() == {pruning.log, later.log}, "wrong logs are left"
     assert bucket.restored() == later.state
@@ -41,15 +41,15 @@ def test_retention_deletes_a_lower_claims_log_and_keeps_a_higher_ones():
 
 def test_a_start_finds_a_first_upload_that_arrives_just_before_its_claim():
     old, store = Instance(), empty_store()
-    start = Takeover(old.bucket.root, None, "raftkv", Mock(), Mock(note_claim=lambda claim: old.pieces(1)))
+    start = Takeover(old.bucket.root, None, "raftkv", Mock(), Mock(note_claim=lambda claim: old.segments(1)))
     assert start.run(lambda: start.load(store, no_progress)), "it starts empty"
     assert Driver(store).read("GET writes") == b"2"
 
 
 def test_a_rollback_to_the_end_of_a_log_keeps_the_writes_before_its_claim():
     bucket = (running := Instance()).bucket
-    running.pieces(1)
+    running.segments(1)
     rollback = Rollback(bucket.root, None, empty_store())
-    running.pieces(1)
+    running.segments(1)
     rollback.commit(None, (bucket.now_ms + 1000) * 1000)
     assert Driver(bucket.replay()[1]).read("GET writes") == b"3", "a write is lost"

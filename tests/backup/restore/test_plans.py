@@ -19,13 +19,13 @@ from tests.kv.driver import Driver
 
 def test_a_new_cluster_is_restored_before_its_first_full_backup():
     cluster = Cluster()
-    cluster.pieces(40)
+    cluster.segments(40)
     assert cluster.bucket.restored() == cluster.state
 
 
 def test_a_new_leader_uploads_what_its_predecessor_had_not():
     cluster = Cluster()
-    [last] = cluster.pieces(1)
+    [last] = cluster.segments(1)
     cluster.write()
     cluster.branch = None
     assert cluster.upload().parent == last.id
@@ -49,28 +49,28 @@ def test_every_moment_since_the_oldest_full_backup_is_restored():
         cluster.bucket.restored(Place(5))
 
 
-def test_a_moment_between_two_pieces_is_shown_as_the_time_of_the_last_write_before_it():
+def test_a_moment_between_two_segments_is_shown_as_the_time_of_the_last_write_before_it():
     cluster = Cluster()
-    cluster.pieces(1)
+    cluster.segments(1)
     cluster.back_up()
-    cluster.pieces(3)
+    cluster.segments(3)
     written_ms = cluster.bucket.now_ms
-    cluster.pieces(1)
+    cluster.segments(1)
     [replay] = select(Catalog(cluster.bucket.root, None), Time(written_ms + 500), None, pytest.fail).replays()
     assert backup_holding(replay).until_ms == written_ms
 
 
 def test_a_position_inside_an_entry_is_restored():
     cluster = Cluster()
-    cluster.pieces(2)
+    cluster.segments(2)
     restored = Driver(cluster.bucket.replay(Place(3, 1))[1])
     assert restored.read("MGET time writes") == [b"%d" % cluster.bucket.now_ms, b"2"]
 
 
 @pytest.mark.parametrize("damage", [Bucket.lose, Bucket.tear, Bucket.corrupt])
-def test_a_bad_piece_is_an_error_that_names_the_last_reachable_moment(damage):
+def test_a_bad_segment_is_an_error_that_names_the_last_reachable_moment(damage):
     cluster = Cluster()
-    _, good, bad, _ = cluster.pieces(4)
+    _, good, bad, _ = cluster.segments(4)
     damage(cluster.bucket, bad)
     for moment in None, Time(bad.clock_ms), Place(bad.last):
         with pytest.raises(BackupError, match=f"--at {good.last}$"):
@@ -78,9 +78,9 @@ def test_a_bad_piece_is_an_error_that_names_the_last_reachable_moment(damage):
     assert cluster.bucket.restored(Place(good.last))[0] == good.last
 
 
-def test_only_a_torn_last_piece_is_a_warning():
+def test_only_a_torn_last_segment_is_a_warning():
     cluster, warnings = Cluster(), []
-    _, before, last = cluster.pieces(3)
+    _, before, last = cluster.segments(3)
     cluster.bucket.corrupt(last)
     with pytest.raises(BackupError, match="checksum"):
         cluster.bucket.restored()
@@ -92,20 +92,20 @@ def test_only_a_torn_last_piece_is_a_warning():
         cluster.bucket.restored()
 
 
-def test_a_time_warns_if_only_the_last_piece_before_it_had_a_wrong_clock():
+def test_a_time_warns_if_only_the_last_segment_before_it_had_a_wrong_clock():
     cluster, warnings = Cluster(), []
-    cluster.pieces(1)
+    cluster.segments(1)
     cluster.write()
     with patch.object(cluster, "entries", return_value=cluster.entries()._replace(offset_ms=-7_200_000)):
         wrong = cluster.upload()
-    cluster.pieces(1)
+    cluster.segments(1)
     cluster.bucket.restored(Time(wrong.clock_ms + 1), warnings=warnings)
     assert len(warnings) == 1
 
 
-def test_a_torn_piece_after_a_gap_names_the_gap():
+def test_a_torn_segment_after_a_gap_names_the_gap():
     cluster = Cluster()
-    [before] = cluster.pieces(1)
+    [before] = cluster.segments(1)
     cluster.write()
     cluster.purge()
     cluster.bucket.tear(cluster.upload())
@@ -115,7 +115,7 @@ def test_a_torn_piece_after_a_gap_names_the_gap():
 
 def test_a_gap_is_an_error_until_a_full_backup_covers_it():
     cluster = Cluster()
-    [before] = cluster.pieces(1)
+    [before] = cluster.segments(1)
     cluster.write()
     cluster.write()
     cluster.purge()
@@ -124,7 +124,7 @@ def test_a_gap_is_an_error_until_a_full_backup_covers_it():
     with pytest.raises(BackupError, match=f"gap.*--at {before.last}"):
         cluster.bucket.restored()
     cluster.back_up()
-    cluster.pieces(1)
+    cluster.segments(1)
     assert cluster.bucket.restored() == cluster.state
     with pytest.raises(BackupError):
         cluster.bucket.restored(Time(before.clock_ms + 1500))
@@ -133,7 +133,7 @@ def test_a_gap_is_an_error_until_a_full_backup_covers_it():
 @pytest.mark.parametrize("after_gap", [Cluster.back_up, Cluster.upload])
 def test_the_last_millisecond_before_a_gap_is_restored_with_a_warning(after_gap):
     cluster, warnings = Cluster(), []
-    [last] = cluster.pieces(1)
+    [last] = cluster.segments(1)
     state = cluster.state
     assert cluster.bucket.restored(Time(last.clock_ms), warnings=warnings) == state
     assert not warnings
@@ -157,12 +157,12 @@ def test_a_replay_with_another_digest_is_refused():
 
 def test_an_unreadable_backup_is_an_error_only_if_it_may_be_newer():
     cluster, warnings = Cluster(), []
-    cluster.pieces(1)
+    cluster.segments(1)
     cluster.write()
     cluster.bucket.files[f"bucket/{name_of(cluster.back_up())}/manifest.json"] = b"?"
     with pytest.raises(BackupError, match="newest state"):
         cluster.bucket.restored()
-    cluster.pieces(1)
+    cluster.segments(1)
     assert cluster.bucket.restored(warnings=warnings) == cluster.state
     assert warnings
 
@@ -179,7 +179,7 @@ def test_a_failed_upload_is_deleted_only_if_it_is_torn():
 
         before = len(files)
         with patch.object(cluster.bucket, "on_write", fail), pytest.raises(BackupError):
-            cluster.pieces(1)
+            cluster.segments(1)
         assert len(files) == before + kept
 
 
@@ -187,12 +187,12 @@ def test_a_failed_upload_is_deleted_only_if_it_is_torn():
 def test_a_new_passphrase_gets_a_new_full_backup():
     cluster = Cluster()
     cluster.back_up()
-    cluster.pieces(2)
+    cluster.segments(2)
     cluster.key, cluster.branch = PASSPHRASE, None
-    cluster.pieces(1)
+    cluster.segments(1)
     assert cluster.audit().gap
     cluster.back_up()
-    cluster.pieces(1)
+    cluster.segments(1)
     assert cluster.bucket.restored(key=PASSPHRASE) == cluster.state
     for key in None, b"another long passphrase":
         with pytest.raises(BackupError, match="--key-file"):
@@ -203,10 +203,10 @@ def test_a_new_passphrase_gets_a_new_full_backup():
 def test_a_position_before_a_new_passphrase_stays_restorable():
     cluster = Cluster()
     cluster.back_up()
-    cluster.pieces(2)
+    cluster.segments(2)
     before = cluster.state
     cluster.key, cluster.branch = PASSPHRASE, None
-    cluster.pieces(1)
+    cluster.segments(1)
     assert cluster.bucket.restored(Place(before[0])) == before
     with pytest.raises(BackupError, match="--key-file"):
         cluster.bucket.restored(Place(cluster.state[0]))
@@ -216,7 +216,7 @@ def test_a_backup_from_before_the_first_batch_is_not_the_newest_although_its_wal
     cluster = Cluster()
     first = replace(cluster.source, clock_ms=0, created_ms=cluster.bucket.now_ms + 7_200_000)
     BackupSet(cluster.bucket.root, "raftkv", cluster.id, first.origin).add(first, pages_of(cluster.driver.store), None)
-    cluster.pieces(1)
+    cluster.segments(1)
     cluster.back_up()
-    cluster.pieces(1)
+    cluster.segments(1)
     assert cluster.bucket.restored() == cluster.state

@@ -48,7 +48,7 @@ def test_an_ephemeral_node_is_restored(backups):
 
 
 @pytest.mark.parametrize("store", ["s3", "sftp"])
-def test_many_pieces_come_back_from_a_server(tmp_path, request, store):
+def test_many_segments_come_back_from_a_server(tmp_path, request, store):
     server = request.getfixturevalue(store)
     url, missing = ("s3://backups/app", "s3://other/app") if store == "s3" else (server.url("/"), server.url("/other"))
     assert_refused(tmp_path / "a", missing, "does not exist")
@@ -112,9 +112,9 @@ def test_a_backup_that_cannot_be_used_is_refused(tmp_path, backups):
 
 @pytest.mark.parametrize(
     ("runs", "keeps_full_backup", "warning"),
-    [(1, False, "The node starts empty"), (2, False, "uses the earlier log"), (2, True, "has no pieces")],
+    [(1, False, "The node starts empty"), (2, False, "uses the earlier log"), (2, True, "has no log segments")],
 )
-def test_a_log_that_lost_all_its_pieces_gives_a_warning(tmp_path, backups, runs, keeps_full_backup, warning):
+def test_a_log_that_lost_all_its_segments_gives_a_warning(tmp_path, backups, runs, keeps_full_backup, warning):
     for run in range(runs):
         earlier = {*backups.glob("*/*")}
         count_run(tmp_path / str(run), backups)

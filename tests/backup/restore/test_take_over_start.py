@@ -106,7 +106,7 @@ def test_an_emptied_location_is_filled_again(tmp_path, backups, interval_ms):
         for number, path in enumerate([*backups.iterdir()]):
             path.rename(tmp_path / f"deleted-{number}")
         if interval_ms == 20:
-            wait_until("a new piece", lambda: [*backups.glob("*/*/*")])
+            wait_until("a new segment", lambda: [*backups.glob("*/*/*")])
     assert count_run(tmp_path / "second", backups) == 2
 
 

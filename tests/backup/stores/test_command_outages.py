@@ -50,7 +50,7 @@ def fill(kind):
         cluster = Cluster()
         cluster.bucket.root = locate(URL)
         cluster.back_up()
-        cluster.pieces(1)
+        cluster.segments(1)
     else:
         backed_up(f"{URL}/home" if kind == "groups" else URL, filled().store)
     if kind == "groups":

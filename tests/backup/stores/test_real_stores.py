@@ -67,7 +67,7 @@ def test_a_cluster_is_restored_to_its_last_uploaded_write(store, tmp_path):
     key = "--backup-key-file", str(tmp_path / "key")
     with Cluster(tmp_path / "nodes", 3, ("--backup-to", store.url, "--backup-log-ms", "50", *key)) as cluster:
         leader = cluster.wait_for_leader()
-        for _ in range(70):  # enough pieces for the most parallel downloads
+        for _ in range(70):  # enough segments for the most parallel downloads
             _, earlier = count_and_await_upload(cluster, leader)
         cluster.redis(leader).incr("count")
         cluster.kill(leader)

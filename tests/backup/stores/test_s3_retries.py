@@ -68,7 +68,7 @@ def test_only_the_newest_manifest_is_retried_for_long(s3, location, clock, pick,
     cluster = Cluster()
     cluster.bucket.root = location
     for _ in range(2):
-        cluster.pieces(1)
+        cluster.segments(1)
         cluster.back_up()
     failing, execute = pick(Catalog(location, None).manifests), s3.execute
     s3.execute = lambda *request: UNAVAILABLE if f"{failing}/manifest" in str(request) else execute(*request)

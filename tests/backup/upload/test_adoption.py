@@ -26,16 +26,16 @@ def test_a_new_epoch_supersedes_the_writes_before_its_command():
 def test_a_write_after_the_command_is_a_fork():
     first = running(founded())
     second = next_epoch_of(first)
-    first.pieces(1)
+    first.segments(1)
     assert_refused(first, running(second))
 
 
 def test_a_write_after_the_first_upload_is_a_fork_whatever_the_clocks_say():
     first = running(founded())
     second = running(next_epoch_of(first, clock_ahead_ms=86_400_000))
-    first.pieces(1)
+    first.segments(1)
     second.branch = None  # a new leader opens the log again
-    second.pieces(1)
+    second.segments(1)
     assert_refused(first, second)
 
 
@@ -161,7 +161,7 @@ def test_prune_keeps_the_only_log():
 def test_prune_deletes_nothing_if_the_rest_cannot_be_restored():
     first = running(founded())
     second = running(next_epoch_of(first))
-    first.bucket.corrupt(second.pieces(2)[0])
+    first.bucket.corrupt(second.segments(2)[0])
     with pytest.raises(BackupError):
         Pruning(first.bucket.root, None).commit()
     assert logs_in(first.bucket) == {first.log, second.log}
@@ -171,7 +171,7 @@ def test_prune_keeps_a_log_that_has_grown_since_the_question():
     first = running(founded())
     running(next_epoch_of(first))
     plan = Pruning(first.bucket.root, None)
-    first.pieces(1)
+    first.segments(1)
     with pytest.raises(BackupError):
         plan.commit()
     assert first.bucket.restored(log=first.log) == first.state

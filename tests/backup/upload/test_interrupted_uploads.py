@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftkv.backup.continuous.catalog import Catalog
 from raftkv.backup.continuous.header import Header, log_name
 from raftkv.backup.continuous.log import Log
-from raftkv.backup.continuous.pieces import framed, read_framed
+from raftkv.backup.continuous.log_segments import framed, read_framed
 from raftkv.backup.full.archive import no_progress
 from raftkv.backup.full.retention import name_of
 from raftkv.backup.restore.automatic import find_newest, publish
@@ -40,9 +40,9 @@ def test_a_first_run_that_completed_no_upload_is_followed_by_an_empty_start():
     assert len(warnings) == 2
 
 
-def test_a_piece_that_was_being_uploaded_during_a_restore_is_a_fork_once_it_is_complete():
+def test_a_segment_that_was_being_uploaded_during_a_restore_is_a_fork_once_it_is_complete():
     first = Cluster()
-    bucket, last = first.bucket, first.pieces(2)[-1]
+    bucket, last = first.bucket, first.segments(2)[-1]
     whole = bucket.files[bucket.path_of(last)]
     bucket.tear(last)
     heir = heir_of(first)
@@ -56,14 +56,14 @@ def test_a_piece_that_was_being_uploaded_during_a_restore_is_a_fork_once_it_is_c
 def test_an_audit_finds_that_a_full_backup_has_lost_its_data():
     cluster = Cluster()
     del cluster.bucket.files[file_of(cluster.back_up(), "data.bin")]
-    cluster.pieces(1)
+    cluster.segments(1)
     assert "data file" in cluster.audit().gap
 
 
-def test_a_manifest_that_the_store_fails_to_return_keeps_its_pieces(monkeypatch):
+def test_a_manifest_that_the_store_fails_to_return_keeps_its_segments(monkeypatch):
     cluster, read = Cluster(), Directory.read
     oldest = name_of(cluster.back_up())
-    cluster.pieces(3)
+    cluster.segments(3)
     cluster.back_up()
     before = {*cluster.bucket.files}
 
@@ -78,12 +78,12 @@ def test_a_manifest_that_the_store_fails_to_return_keeps_its_pieces(monkeypatch)
     assert {*cluster.bucket.files} == before
 
 
-@pytest.mark.parametrize("start", [b"garbage", framed(bytes(16), 1, b"payload")], ids=["garbage", "piece"])
-def test_an_oversized_piece_is_not_read_whole(start):
+@pytest.mark.parametrize("start", [b"garbage", framed(bytes(16), 1, b"payload")], ids=["garbage", "segment"])
+def test_an_oversized_segment_is_not_read_whole(start):
     assert len(read_framed(io.BytesIO(start + bytes(8 << 20)))) == 1 << 20
 
 
-def test_a_large_piece_is_read_whole():
+def test_a_large_segment_is_read_whole():
     data = framed(bytes(16), 1, bytes(3 << 20))
     assert read_framed(io.BytesIO(data)) == data
 

@@ -1,9 +1,9 @@
 """Which entries count as backed up, in each order of uploads, audits, full backups and losses."""
 
-from raftkv.backup.continuous.pieces import ROOT, Piece
+from raftkv.backup.continuous.log_segments import ROOT, LogSegment
 from raftkv.backup.upload.position import BackupPosition
 
-FIRST, SECOND = Piece(1, 10, 20, "first", ROOT), Piece(2, 20, 30, "second", "first")
+FIRST, SECOND = LogSegment(1, 10, 20, "first", ROOT), LogSegment(2, 20, 30, "second", "first")
 
 
 def audited():
@@ -14,16 +14,16 @@ def audited():
     return position
 
 
-def test_only_pieces_that_continue_an_audited_one_count():
+def test_only_segments_that_continue_an_audited_one_count():
     position = audited()
     position.uploaded(SECOND, 1)
-    position.uploaded(Piece(3, 40, 40, "after a gap", ROOT), 1)
+    position.uploaded(LogSegment(3, 40, 40, "after a gap", ROOT), 1)
     assert position.index == 30
 
 
 def test_an_audit_that_finds_a_gap_takes_everything_back():
     position = audited()
-    assert position.audited(position.mark, "a piece is missing", "")
+    assert position.audited(position.mark, "a segment is missing", "")
     position.uploaded(SECOND, 1)
     assert position.index == 0
 
@@ -54,7 +54,7 @@ def test_nothing_counts_and_no_full_backup_is_needed_until_a_listing_shows_the_l
     position.listing_checked(shows_log=False)
     position.uploaded(SECOND, 1)
     position.backup_made(position.backup_begun("backup"), "backup", 25)
-    position.audited(position.mark, "a piece is missing", "")
+    position.audited(position.mark, "a segment is missing", "")
     assert (position.index, position.gap) == (0, "")
     position.listing_checked(shows_log=True)
     position.audited(position.mark, "", "backup")

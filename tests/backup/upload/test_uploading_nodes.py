@@ -49,7 +49,7 @@ def test_a_restored_cluster_continues_its_ancestor_and_a_drill_does_not(tmp_path
 
 @pytest.fixture
 def destination_works(monkeypatch):
-    """Uploads of pieces hang while this event is clear."""
+    """Uploads of segments hang while this event is clear."""
     works, new_file = threading.Event(), LocalDirectory._new_file
     works.set()
     monkeypatch.setattr(LocalDirectory, "_new_file", lambda self, name: works.wait() and new_file(self, name))

@@ -18,7 +18,7 @@ from tests.waiting import DEADLINE_SECONDS, wait_until
 
 
 @pytest.mark.long
-def test_a_child_uploads_a_piece_with_one_request_and_survives_an_error(s3):
+def test_a_child_uploads_a_segment_with_one_request_and_survives_an_error(s3):
     cluster, requests = Cluster(), []
     with closing(Worker("s3://backups/app", PASSPHRASE, DEADLINE_SECONDS, lambda: False, in_child=True)) as worker:
         worker.call(Open(Header(cluster.source)))
@@ -33,7 +33,7 @@ def test_a_child_uploads_a_piece_with_one_request_and_survives_an_error(s3):
             branch.extend(cluster.entries())
         worker.call(Open(Header(cluster.source)))
         assert Branch(worker, cluster.entries()).tip == branch.tip
-        assert worker.call(Audit(branch.tip)) == Findings("", "", pieces=2)
+        assert worker.call(Audit(branch.tip)) == Findings("", "", segments=2)
         assert worker.call(Prune(None)) == []
 
 

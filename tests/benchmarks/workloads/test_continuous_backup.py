@@ -17,7 +17,7 @@ from tests.benchmarks.recording_progress import RecordingProgress
     [
         (continuous_backup.LOSS, partial(continuous_backup.loss, runs=2), 1),
         (continuous_backup.COST, partial(continuous_backup.cost, seconds=1.0, rounds=2), 2),
-        (continuous_backup.RESTORE, partial(continuous_backup.restore, keys=1_000, pieces=30), 3),
+        (continuous_backup.RESTORE, partial(continuous_backup.restore, keys=1_000, segments=30), 3),
         (takeover.START, partial(takeover.start, runs=2), 1),
         (takeover.WRITES, partial(takeover.writes, seconds=2.0), 2),
         (takeover.DEPLOYS, partial(takeover.deploys, rounds=3), 1),

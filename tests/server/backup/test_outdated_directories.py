@@ -141,7 +141,7 @@ def test_a_copy_that_has_reused_indexes_is_not_called_dispensable(program, later
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("settings", [{}, {"history_ms": 0}], ids=["pieces", "full backups"])
+@pytest.mark.parametrize("settings", [{}, {"history_ms": 0}], ids=["segments", "full backups"])
 def test_an_earlier_copy_is_refused(program, settings):
     program.add("a", **settings)
     program.copy("a", "copy")

@@ -21,7 +21,7 @@ def run_with_backup(tmp_path, location, key):
 
 
 @pytest.mark.parametrize("has_full_backup", [True, False])
-def test_neither_a_piece_nor_a_full_backup_is_uploaded(tmp_path, monkeypatch, has_full_backup):
+def test_neither_a_segment_nor_a_full_backup_is_uploaded(tmp_path, monkeypatch, has_full_backup):
     backups = tmp_path / "backups"
     run_with_backup(tmp_path, backups, PASSPHRASE)
     for data in () if has_full_backup else [*backups.glob("*/data.bin")]:

@@ -217,10 +217,10 @@ def test_a_call_during_a_move_does_not_report_a_restore(instance, monkeypatch):
         answered.set()
 
 
-def test_the_pieces_of_all_hosts_count_towards_a_full_backup(instance, tmp_path, monkeypatch):
+def test_the_segments_of_all_hosts_count_towards_a_full_backup(instance, tmp_path, monkeypatch):
     """The uploader keeps its limit, so no single host reaches it."""
     limit = 20
-    monkeypatch.setattr(upkeep, "PIECES_PER_BACKUP", limit)
+    monkeypatch.setattr(upkeep, "LOG_SEGMENTS_PER_BACKUP", limit)
 
     def full_backups():
         return {*tmp_path.glob("backups/raftkv-2*")}

@@ -137,7 +137,7 @@ def test_a_move_stops_only_the_uploads_of_its_own_cluster():
 def test_a_copy_that_moves_away_does_not_stop_the_original():
     original = running(founded())
     stray = next_epoch_of(original)
-    original.pieces(1)
+    original.segments(1)
     for copy in running(stray), running(founded(original.bucket, incarnation=2)):
         assert leave(original.bucket.root, None, copy.source, "s3://new")
     check_not_moved(original.bucket.root, "raftkv")
@@ -149,7 +149,7 @@ def test_an_old_location_with_only_an_earlier_epoch_is_marked_unless_that_has_wr
     assert not leave(root, None, recovered.source, "s3://new")
     assert "s3://new" in why_moved(root, "raftkv")
     record_move(root, "raftkv", None)
-    original.pieces(1)
+    original.segments(1)
     with pytest.raises(BackupError, match=original.log):
         leave(root, None, recovered.source, "s3://new")
     check_not_moved(root, "raftkv")
@@ -173,12 +173,12 @@ def test_a_mark_changes_without_the_right_to_delete(tmp_path, monkeypatch):
         assert why_moved(root, "raftkv").rpartition(" ")[2] == (to or "")
 
 
-def test_the_first_pieces_in_a_new_location_are_not_taken_for_the_newest_state():
+def test_the_first_segments_in_a_new_location_are_not_taken_for_the_newest_state():
     cluster = founded()
     session = Session("", None)
     session.connect = lambda: cluster.bucket.root
     session.call(opening := Open(Header(cluster.source), arrives_from="s3://old"))
-    cluster.pieces(1)
+    cluster.segments(1)
     with pytest.raises(BackupError, match="s3://old"):
         cluster.bucket.restored()
     session.call(RecordMove(cluster.source, None))

@@ -5,7 +5,7 @@
 - A restore gives a state that the program had, with all reported writes, or an error.
 - Once the faults end, the lag ends and the next start works. A fork needs an operator, and so does a run that died between
   a gap and its full backup.
-- The promised backups keep their pieces, and no fencing token is issued twice.
+- The promised backups keep their log segments, and no fencing token is issued twice.
 - After a recovery, the new epoch becomes the newest state. The old log stays whole until `backup prune`, which may be
   interrupted (`recoveries`).
 - A disk or a copy that lacks writes of the backup uploads nothing, and serves only while the store is away. Its error
@@ -18,7 +18,7 @@ from unittest.mock import patch
 
 from raftkv.backup.continuous import parallel
 from raftkv.backup.continuous.catalog import short_id
-from raftkv.backup.continuous.pieces import parse_name
+from raftkv.backup.continuous.log_segments import parse_name
 from raftkv.backup.full.manifest import MANIFEST_FILE, decode_file
 from raftkv.backup.full.retention import name_of
 from raftkv.backup.history.protocol import Place, Time
@@ -137,8 +137,10 @@ class Checker:
         if path.endswith(MANIFEST_FILE):
             self._backups[path.split("/")[1]] = decode_file(self._store.files[path]).manifest.source
             self._authors[self._life.scheduler.process] = path.split("/")[1]
-        elif piece := parse_name(path.rpartition("/")[2]):
-            self._uploaded |= {(short_id(path.split("/")[1]), index + 1) for index in range(piece.after, piece.last)}
+        elif segment := parse_name(path.rpartition("/")[2]):
+            self._uploaded |= {
+                (short_id(path.split("/")[1]), index + 1) for index in range(segment.after, segment.last)
+            }
 
     def _deleting(self, path):
         life, name = self._life, path.split("/")[1]
@@ -162,7 +164,7 @@ class Checker:
         firsts = {self._backups[name].created_ms // tuning.backup_every_ms: name for name in names}
         return {*names[: tuning.backup_keep], *[*firsts.values()][: tuning.backup_keep - 1]}
 
-    def check_pieces_are_kept(self):
+    def check_segments_are_kept(self):
         """Each full backup that is promised can be replayed on."""
         with_gaps = {disk.id for disk in self._life.disks() if disk.has_gap}
         for name in sorted(self.verified_backups & self._promised()):
@@ -171,7 +173,7 @@ class Checker:
                 try:
                     self.restore(Place(index), log=max(log for log in self.logs() if short_id(log) == short_id(name)))
                 except BackupError as error:
-                    raise Violation("retention", f"{name} has lost its pieces: {error}") from None
+                    raise Violation("retention", f"{name} has lost its segments: {error}") from None
 
     @property
     def highest_token(self):

@@ -128,8 +128,8 @@ class Deploys(Life):
         events += [self._stop, self._check, self._move, self._deploy_under_load] + [self._step_clock] * self.clocks_step
         events += [self._rewrite, self._roll_back] * self._rolls_back
         with (
-            patch.object(uploader, "PIECES_PER_BACKUP", 5),
-            patch.object(upkeep, "PIECES_PER_BACKUP", 5),
+            patch.object(uploader, "LOG_SEGMENTS_PER_BACKUP", 5),
+            patch.object(upkeep, "LOG_SEGMENTS_PER_BACKUP", 5),
             patch.object(successor, "WAIT_S", 10),
         ):
             for _ in range(80):

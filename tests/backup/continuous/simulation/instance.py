@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from raftkv.backup.continuous.pieces import Point
+from raftkv.backup.continuous.log_segments import Point
 from raftkv.backup.full.archive import no_progress
 from raftkv.backup.full.manifest import describe_state
 from raftkv.backup.full.unpack import begin_state

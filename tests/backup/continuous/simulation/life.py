@@ -87,7 +87,7 @@ class Life:
                 own = {name: value for name, value in substitutes.items() if hasattr(module, name)}
                 for name, value in (own | _SCALED.get(module, {})).items():
                     patches.enter_context(patch.object(module, name, value))
-            patches.enter_context(patch.object(entries, "PIECE_BYTES", self.rng.choice([1, 400, 1 << 20])))
+            patches.enter_context(patch.object(entries, "LOG_SEGMENT_BYTES", self.rng.choice([1, 400, 1 << 20])))
             self.scheduler.run(self._live)
 
     def _live(self):
@@ -157,7 +157,7 @@ class Life:
         self.write(instance)
         self._recover(instance)
         if not (self.has_overlapped or self.clocks_step):
-            self.checker.check_pieces_are_kept()
+            self.checker.check_segments_are_kept()
         self._check(instance)
         if self._recovers and not (self.has_overlapped or self.clocks_step or self.settings.take_over):
             recover_last_disk(self)

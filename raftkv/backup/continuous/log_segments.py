@@ -1,7 +1,7 @@
-"""A *piece*: a file with consecutive log entries, each with the digest after it.
+"""A *log segment*: an uploaded file with consecutive log entries, each with the digest after it.
 
-A piece is written once, under a random id, and its name has the id of the piece that it continues. The name is repeated
-inside the file, so a piece that was renamed or copied from another log does not pass for another.
+A segment is written once, under a random id, and its name has the id of the segment that it continues. The name is
+repeated inside the file, so a segment that was renamed or copied from another log does not pass for another.
 """
 
 import re
@@ -20,7 +20,7 @@ from raftkv.backup.history.spans import Record
 from raftkv.errors import BackupError
 
 ROOT: Final = "0" * 16
-"""The parent of a piece that continues no other."""
+"""The parent of a segment that continues no other."""
 MAGIC: Final = b"raftkvLP"
 FORMAT_VERSION: Final = 1
 
@@ -31,20 +31,20 @@ _CHUNK_BYTES: Final = 1 << 20
 _NO_SALT: Final = bytes(SALT_BYTES)
 
 
-class DamagedPiece(BackupError):
-    """A piece is not as it was written."""
+class DamagedLogSegment(BackupError):
+    """A segment is not as it was written."""
 
 
-class TornPiece(DamagedPiece):
-    """A piece lacks its end, as after an interrupted upload."""
+class TornLogSegment(DamagedLogSegment):
+    """A segment lacks its end, as after an interrupted upload."""
 
 
 class OtherKey(BackupError):
-    """A piece is intact, but was not written with this passphrase."""
+    """A segment is intact, but was not written with this passphrase."""
 
 
-class Piece(NamedTuple):
-    """The name of the piece with the entries above `after`, up to `last`. `clock_ms` is the log's clock at `last`."""
+class LogSegment(NamedTuple):
+    """The name of the segment with the entries above `after`, up to `last`. `clock_ms` is the log's clock at `last`."""
 
     clock_ms: int
     after: int
@@ -57,16 +57,16 @@ class Piece(NamedTuple):
 
     @property
     def order(self) -> tuple[int, int]:
-        """Greater for a newer piece. The clock decides, because directories that are put back reuse indexes."""
+        """Greater for a newer segment. The clock decides, because directories that are put back reuse indexes."""
         return self.clock_ms, self.last
 
 
-def parse_name(name: str) -> Piece | None:
-    """Return the piece that has the file name `name`, or None if that is no name of a piece."""
+def parse_name(name: str) -> LogSegment | None:
+    """Return the segment that has the file name `name`, or None if that is no name of a segment."""
     if (found := _NAME.fullmatch(name)) is None:
         return None
-    piece = Piece(int(found[1]), int(found[2]), int(found[3]), found[4], found[5])
-    return piece if str(piece) == name and piece.after <= piece.last else None
+    segment = LogSegment(int(found[1]), int(found[2]), int(found[3]), found[4], found[5])
+    return segment if str(segment) == name and segment.after <= segment.last else None
 
 
 class Point(Struct, frozen=True, array_like=True):
@@ -84,7 +84,7 @@ class Content(Struct, frozen=True, array_like=True):
     offset_ms: Annotated[int, Meta(gt=-(1 << 45), lt=1 << 45)]
     records: list[Record]
     claim: Claim | None = None
-    """Identifies the late piece of a fenced node, if retention has deleted the rest of its log."""
+    """Identifies the late segment of a fenced node, if retention has deleted the rest of its log."""
 
     def point(self, index: int) -> Point:
         """Return the state after the entry `index`, which is `start` or one of `records`."""
@@ -99,9 +99,9 @@ class Content(Struct, frozen=True, array_like=True):
         return self.point(self.start.index + len(self.records))
 
 
-def new_piece(parent: str, content: Content) -> Piece:
-    """Return an unused name for the piece with `content`."""
-    return Piece(content.end.clock_ms, content.start.index, content.end.index, secrets.token_hex(8), parent)
+def new_segment(parent: str, content: Content) -> LogSegment:
+    """Return an unused name for the segment with `content`."""
+    return LogSegment(content.end.clock_ms, content.start.index, content.end.index, secrets.token_hex(8), parent)
 
 
 def framed(salt: bytes, number: int, payload: bytes) -> bytes:
@@ -116,7 +116,7 @@ def _has_header(data: bytes) -> bool:
 
 
 def read_framed(file: BinaryIO) -> bytes:
-    """Return the file of a piece. If it is longer than its header allows, return only enough to show the damage."""
+    """Return the file of a segment. If it is longer than its header allows, return only enough to show the damage."""
     data = bytearray(start := file.read(_CHUNK_BYTES))
     if len(start) == _CHUNK_BYTES and _has_header(start):
         *_, length, _ = _FIELDS.unpack_from(start)
@@ -130,43 +130,43 @@ def is_torn(data: bytes) -> bool:
     try:
         _unframed(data)
     except BackupError as error:
-        return isinstance(error, TornPiece)
+        return isinstance(error, TornLogSegment)
     return False
 
 
 def _unframed(data: bytes) -> tuple[bytes, int, bytes]:
     if len(data) < _HEADER_BYTES or not any(data):  # a power failure can leave zeros
-        raise TornPiece("it is incomplete")
+        raise TornLogSegment("it is incomplete")
     _, version, salt, number, length, checksum = _FIELDS.unpack_from(data)
     if not _has_header(data) or length > MAX_PAGE_BYTES:
-        raise DamagedPiece("its header is damaged")
+        raise DamagedLogSegment("its header is damaged")
     if version != FORMAT_VERSION:
         raise BackupError(f"upgrade raftkv: it has format {version}, this release knows {FORMAT_VERSION}")
     payload = data[_HEADER_BYTES:]
     if len(payload) < length:
-        raise TornPiece("it is incomplete")
+        raise TornLogSegment("it is incomplete")
     if zlib.crc32(payload) != checksum:
-        raise DamagedPiece("it is damaged: its checksum is wrong")
+        raise DamagedLogSegment("it is damaged: its checksum is wrong")
     return salt, number, payload
 
 
 _decode_body: Final = msgspec.msgpack.Decoder(tuple[str, Content]).decode
 
 
-def _fits(piece: Piece, content: Content) -> bool:
-    """Return whether `content` has exactly the entries that the name `piece` states, and a digest at both ends."""
+def _fits(segment: LogSegment, content: Content) -> bool:
+    """Return whether `content` has exactly the entries that the name `segment` states, and a digest at both ends."""
     start, records = content.start, content.records
     return (
         all(record.index == index for index, record in enumerate(records, start.index + 1))
-        and (start.index, content.end.index, content.end.clock_ms) == (piece.after, piece.last, piece.clock_ms)
+        and (start.index, content.end.index, content.end.clock_ms) == (segment.after, segment.last, segment.clock_ms)
         and bool(start.digest and content.end.digest)
     )
 
 
 class Keys:
-    """The keys that a passphrase gives for pieces. Use them in one thread.
+    """The keys that a passphrase gives for segments. Use them in one thread.
 
-    Deriving a key is too slow for each piece. So a writer has one salt, and counts its pieces to get their nonces.
+    Deriving a key is too slow for each segment. So a writer has one salt, and counts its segments to get their nonces.
     """
 
     def __init__(self, passphrase: bytes | None) -> None:
@@ -209,31 +209,31 @@ class Keys:
         return self._ciphers[salt]
 
 
-class PieceCodec:
-    """Encodes and decodes the pieces of the log `log_name`."""
+class LogSegmentCodec:
+    """Encodes and decodes the segments of the log `log_name`."""
 
     def __init__(self, log_name: str, keys: Keys) -> None:
         self._log_name = log_name
         self._keys = keys
 
-    def encode(self, piece: Piece, content: Content) -> bytes:
-        """Return the file of `piece`."""
+    def encode(self, segment: LogSegment, content: Content) -> bytes:
+        """Return the file of `segment`."""
         fields = content if content.claim else (content.start, content.offset_ms, content.records)
-        body = msgspec.msgpack.encode((f"{self._log_name}/{piece}", fields))
+        body = msgspec.msgpack.encode((f"{self._log_name}/{segment}", fields))
         return framed(*self._keys.encrypt(zlib.compress(body, 1)))
 
-    def decode(self, piece: Piece, data: bytes) -> Content:
+    def decode(self, segment: LogSegment, data: bytes) -> Content:
         """Return the content of the file `data`.
 
         Raises:
-            DamagedPiece, OtherKey: see those classes.
+            DamagedLogSegment, OtherKey: see those classes.
             BackupError: a newer release wrote it.
         """
         payload = self._keys.decrypt(*_unframed(data))
         try:
             name, content = _decode_body(zlib.decompressobj().decompress(payload, MAX_PAGE_BYTES))
         except (zlib.error, ValueError, RecursionError) as error:
-            raise DamagedPiece(f"it is damaged: {error}") from error
-        if name != f"{self._log_name}/{piece}" or not _fits(piece, content):
-            raise DamagedPiece("it is damaged: it does not hold what its name says")
+            raise DamagedLogSegment(f"it is damaged: {error}") from error
+        if name != f"{self._log_name}/{segment}" or not _fits(segment, content):
+            raise DamagedLogSegment("it is damaged: it does not hold what its name says")
         return content

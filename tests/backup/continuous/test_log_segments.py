@@ -1,21 +1,21 @@
-"""The file of a piece, and the recording of format 1."""
+"""The file of a log segment, and the recording of format 1."""
 
 from pathlib import Path
 
 import pytest
 
-from raftkv.backup.continuous import pieces
+from raftkv.backup.continuous import log_segments
 from raftkv.backup.continuous.catalog import Catalog
-from raftkv.backup.continuous.pieces import (
+from raftkv.backup.continuous.log_segments import (
     ROOT,
     Content,
-    DamagedPiece,
+    DamagedLogSegment,
     Keys,
+    LogSegmentCodec,
     OtherKey,
-    PieceCodec,
     Point,
-    TornPiece,
-    new_piece,
+    TornLogSegment,
+    new_segment,
 )
 from raftkv.backup.history.protocol import Place
 from raftkv.backup.history.spans import Record
@@ -26,43 +26,43 @@ from tests.backup.samples import PASSPHRASE
 from tests.kv.driver import Driver, empty_store
 
 CONTENT = Content(Point(4, 100, b"a" * 16), 0, [Record(5, 1, 1, b"value", 200, b"b" * 16)])
-PIECE = new_piece(ROOT, CONTENT)
+SEGMENT = new_segment(ROOT, CONTENT)
 
 
 def test_a_short_file_is_torn_and_a_changed_one_is_not():
-    codec = PieceCodec("log", Keys(None))
-    data = codec.encode(PIECE, CONTENT)
-    assert codec.decode(PIECE, data) == CONTENT
+    codec = LogSegmentCodec("log", Keys(None))
+    data = codec.encode(SEGMENT, CONTENT)
+    assert codec.decode(SEGMENT, data) == CONTENT
     for at in range(len(data)):
-        with pytest.raises(TornPiece):
-            codec.decode(PIECE, data[:at])
-        with pytest.raises(DamagedPiece) as caught:
-            codec.decode(PIECE, data[:at] + bytes([data[at] ^ 0x80]) + data[at + 1 :])
-        assert caught.type is DamagedPiece
+        with pytest.raises(TornLogSegment):
+            codec.decode(SEGMENT, data[:at])
+        with pytest.raises(DamagedLogSegment) as caught:
+            codec.decode(SEGMENT, data[:at] + bytes([data[at] ^ 0x80]) + data[at + 1 :])
+        assert caught.type is DamagedLogSegment
 
 
-def test_a_piece_does_not_pass_for_another():
-    data = PieceCodec("log", Keys(None)).encode(PIECE, CONTENT)
-    for log, piece in ("other", PIECE), ("log", PIECE._replace(parent="1" * 16)):
-        with pytest.raises(DamagedPiece):
-            PieceCodec(log, Keys(None)).decode(piece, data)
+def test_a_segment_does_not_pass_for_another():
+    data = LogSegmentCodec("log", Keys(None)).encode(SEGMENT, CONTENT)
+    for log, segment in ("other", SEGMENT), ("log", SEGMENT._replace(parent="1" * 16)):
+        with pytest.raises(DamagedLogSegment):
+            LogSegmentCodec(log, Keys(None)).decode(segment, data)
     with pytest.raises(OtherKey):
-        PieceCodec("log", Keys(PASSPHRASE)).decode(PIECE, data)
+        LogSegmentCodec("log", Keys(PASSPHRASE)).decode(SEGMENT, data)
 
 
 def test_a_newer_format_is_not_taken_for_damage(monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(pieces, "FORMAT_VERSION", 2)
-        data = PieceCodec("log", Keys(None)).encode(PIECE, CONTENT)
+        patch.setattr(log_segments, "FORMAT_VERSION", 2)
+        data = LogSegmentCodec("log", Keys(None)).encode(SEGMENT, CONTENT)
     with pytest.raises(BackupError, match="upgrade") as caught:
-        PieceCodec("log", Keys(None)).decode(PIECE, data)
+        LogSegmentCodec("log", Keys(None)).decode(SEGMENT, data)
     assert caught.type is BackupError
 
 
 @pytest.mark.long
 def test_no_nonce_is_used_twice_with_one_key():
-    codecs = [PieceCodec("log", Keys(PASSPHRASE)), PieceCodec("log", Keys(PASSPHRASE))]
-    assert len({codec.encode(PIECE, CONTENT)[-32:] for codec in codecs * 2}) == 4
+    codecs = [LogSegmentCodec("log", Keys(PASSPHRASE)), LogSegmentCodec("log", Keys(PASSPHRASE))]
+    assert len({codec.encode(SEGMENT, CONTENT)[-32:] for codec in codecs * 2}) == 4
 
 
 @pytest.mark.long
@@ -73,5 +73,5 @@ def test_the_recording_of_format_1_is_restored():
     for moment, runs in (None, [b"first", b"second"]), (Place(log.ancestors[0].index), [b"first"]):
         replay, store = Replay(catalog, log, moment), empty_store()
         replay.load(store)
-        assert replay.plan.pieces
+        assert replay.plan.segments
         assert Driver(store).read("LRANGE runs 0 -1") == runs
