@@ -8,7 +8,7 @@ import msgspec
 
 from raftkv.codec.status import ShardStatus
 from raftkv.net.loopback import HOST, Ports
-from raftkv.storage.disk import FOUND_ONCE_PATH, OsDisk
+from raftkv.storage.disk import CREATE_ONCE_PATH, OsDisk
 from raftkv.storage.identity import identity_exists
 from raftkv.support.polling import poll
 from raftkv_bench.polling import BenchmarkFailed
@@ -29,14 +29,14 @@ class Groups(Raftkv):
         """Each with the node through which it joined."""
 
     def command(self, node: Node) -> list[str]:
-        """Return the command of a founder or a standby."""
+        """Return the command of an initial member or a standby."""
         command = super().command(node)
         if node in self.added:
             at = command.index("--cluster")
             command[at : at + 2] = "--standby", "--join", f"{HOST}:{self.added[node].peer_port}"
             return command
         if not identity_exists(disk := OsDisk(node.directory)):
-            (disk.root / FOUND_ONCE_PATH).touch()
+            (disk.root / CREATE_ONCE_PATH).touch()
         return [*command, "--initial-cluster-state", "existing"]
 
     def node(self, name: str) -> Node:

@@ -82,7 +82,7 @@ def dict_writes(directory: Path, recorder: Recorder, *, versions: Sequence[type[
 
 
 def first_start(directory: Path, recorder: Recorder, *, versions: Sequence[type[Raftkv]], pairs: int) -> None:
-    """Measure the time from starting a program that founds a one-node cluster until its first write returns."""
+    """Measure the time from starting a program that creates a one-node cluster until its first write returns."""
 
     def start_ms(version: type[Raftkv]) -> float:
         servers = version(directory / str(time.monotonic_ns()))

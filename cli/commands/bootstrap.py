@@ -15,7 +15,7 @@ from raftkv.errors import BackupError, InvalidRequest, InvalidSettings
 from raftkv.server.config.settings import Address, Contacts
 from raftkv_cli.backup.options import confirm as ask
 from raftkv_cli.commands import details
-from raftkv_cli.commands.init_files import UNFOUNDED_FILE
+from raftkv_cli.commands.init_files import BOOTSTRAP_GUARD_FILE
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.options import found_in
@@ -87,7 +87,7 @@ def bootstrap(
             listed = ", ".join(f"{name} at {address}" for name, address in ports.cluster.items())
             ask(f"{join} leads to {listed}. Are these all the nodes?")
     file, reporter = found_in(ctx).file, TerminalReporter()
-    marker = None if file is None else file.with_name(UNFOUNDED_FILE)
+    marker = None if file is None else file.with_name(BOOTSTRAP_GUARD_FILE)
     is_marked = marker is None or marker.exists()  # a concurrent run may delete it
 
     def confirm() -> None:

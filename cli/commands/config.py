@@ -14,7 +14,7 @@ from raftkv.server.config.settings import NodeSettings
 from raftkv.support.text.files import expand_path, tilde_warning
 from raftkv.support.text.terminal import printable
 from raftkv_cli.commands.cluster_config import get_command, set_command, unset_command
-from raftkv_cli.commands.node import apply_default_name, apply_founding_default, settings_from
+from raftkv_cli.commands.node import apply_cluster_state_default, apply_default_name, settings_from
 from raftkv_cli.config.file import config_option
 from raftkv_cli.config.node_options import node_options
 from raftkv_cli.config.node_password import ignored_password
@@ -96,7 +96,7 @@ def _check_machine(settings: NodeSettings, *, may_be_elsewhere: bool) -> list[st
         InvalidSettings: A node would not start.
     """
     # Imported here so that the other commands start without loading the server.
-    from raftkv.server.startup.founding import check_not_outgrown
+    from raftkv.server.startup.creation import check_not_outgrown
     from raftkv.server.startup.needed_files import check_files
     from raftkv.server.startup.preflight import check_directory, is_member, listener_problems, why_unwritable
     from raftkv.storage.disk import OsDisk
@@ -170,7 +170,7 @@ def show(ctx: click.Context, /, as_json: bool, **given: object) -> None:
     """
     found_in(ctx).raise_problems(also_missing=False)
     apply_default_name(ctx)
-    apply_founding_default(ctx)
+    apply_cluster_state_default(ctx)
     rows = [_row(ctx, one) for one in ctx.command.params if isinstance(one, Setting)]
     if as_json:
         print_json(rows)

@@ -25,8 +25,8 @@ from raftkv.support.text.files import read_bytes
 from raftkv.support.text.passwords import read_passphrase
 from raftkv.support.text.terminal import CONTROLS
 from raftkv_cli.commands.init_files import (
+    BOOTSTRAP_GUARD_FILE,
     SHARED_FILES,
-    UNFOUNDED_FILE,
     further_files,
     holds,
     outdated_files,
@@ -210,7 +210,7 @@ def init(
             **authority.issue(ca, "operator", ["localhost"], days).files("operator"),
         }
         if len(nodes) > 1:
-            files[UNFOUNDED_FILE] = b"`raftkv bootstrap` deletes this file when it founds the cluster.\n"
+            files[BOOTSTRAP_GUARD_FILE] = b"`raftkv bootstrap` deletes this file when it creates the cluster.\n"
         shared = {name: files[name] for name in SHARED_FILES.values()} | _passphrase_file(backup_key_file)
     else:
         ca, files = authority.load_authority(directory), {}

@@ -16,8 +16,8 @@ from raftkv_cli.commands.tls import quoted
 
 SHARED_FILES: Final = {"secret_file": "secret", "password_file": "password", "tls_ca": "ca.crt"}
 """The files at the top of the directory, of which every node gets a copy, by setting."""
-UNFOUNDED_FILE: Final = "unfounded"
-"""Exists at the top of the directory until `raftkv bootstrap` founds the cluster."""
+BOOTSTRAP_GUARD_FILE: Final = "unfounded"
+"""Exists at the top of the directory until `raftkv bootstrap` creates the cluster."""
 
 
 def _copies(written: Written, setting: str) -> dict[Path, bytes]:

@@ -16,7 +16,7 @@ from raftkv_cli.config.options import found_in
 
 _OF_A_MEMBER: Final = ("name", "cluster", "join", "standby", "voters", "advertise_peer")
 _OF_A_COPY: Final = ("restored", "trust_copy")
-"""These refer to other nodes too, unless the node cannot found a cluster."""
+"""These refer to other nodes too, unless the node cannot create a cluster."""
 
 
 def apply_single_node_defaults(ctx: click.Context) -> None:

@@ -20,7 +20,7 @@ _PAUSE_S: Final = 60.0
 
 
 def in_groups(specs: list[NodeSpec], size: int) -> list[NodeSpec]:
-    """Return `specs` in groups of `size`. The first founds the cluster, and the others join it as standbys."""
+    """Return `specs` in groups of `size`. The first creates the cluster, and the others join it as standbys."""
     return specs[:size] + [
         replace(spec, group=number // size, joins=specs[0].peer, extra=(*spec.extra, "--standby"))
         for number, spec in enumerate(specs[size:], size)

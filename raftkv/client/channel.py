@@ -33,27 +33,27 @@ def pool_of(client: Client[Any] | AsyncClient[Any]) -> BasePool[Any]:
 
 
 def follow_empty_node(client: Client[Any]) -> None:
-    """Let `client` accept another cluster id until it knows a founding, because its only node may yet join a cluster."""
+    """Let `client` accept another cluster id until it knows a unique id, as its only node may yet join a cluster."""
     client._pool.core.follows_empty_node = True
 
 
-def founding_of(client: Client[Any] | AsyncClient[Any]) -> bytes:
-    """Return the founding id of the cluster that has answered `client`, or empty. Each founding reuses all numbers."""
-    return client._pool.core.founding.id
+def unique_id_of(client: Client[Any] | AsyncClient[Any]) -> bytes:
+    """Return the unique id of the cluster that has answered `client`, or empty. A new cluster reuses all numbers."""
+    return client._pool.core.unique_id.id
 
 
 def epoch_of(client: Client[Any] | AsyncClient[Any]) -> int:
-    """Return the epoch of the cluster that has answered `client`. See `KnownFounding.epoch`."""
-    return client._pool.core.founding.epoch
+    """Return the epoch of the cluster that has answered `client`. See `KnownUniqueId.epoch`."""
+    return client._pool.core.unique_id.epoch
 
 
 def history_of(client: Client[Any] | AsyncClient[Any], key: bytes) -> tuple[object, int]:
     """Return what identifies the history of the group that has `key`, and the number of connections to that so far.
 
-    The first changes when that group is restored or founded again, and when a split moves `key`.
+    The first changes when that group is restored or created again, and when a split moves `key`.
     """
     core = client._pool_for([key]).core
-    return (core, core.founding.id, core.founding.epoch), core.handshakes
+    return (core, core.unique_id.id, core.unique_id.epoch), core.handshakes
 
 
 def check_not_replaced(client: Client[Any] | AsyncClient[Any]) -> None:

@@ -124,5 +124,5 @@ async def _share_database(writer: BaseClient, committer: BaseClient) -> bool:
             outcomes: list[Any] = await result_of(client, client._perform([about_node(as_is, "PING")], None))
             if isinstance(outcomes[0], Refused):
                 raise outcomes[0]
-    is_same_group = one.cluster is not None and (one.cluster, one.founding.id) == (other.cluster, other.founding.id)
+    is_same_group = one.cluster is not None and (one.cluster, one.unique_id.id) == (other.cluster, other.unique_id.id)
     return is_same_group or (bool(one.map.family) and one.map.family == other.map.family)

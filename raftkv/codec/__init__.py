@@ -18,7 +18,7 @@ Peer protocol
     `peer_messages`  the messages that follow the handshake
     `operator_requests` what an operator's command asks of a node, and the replies
     `recovery`       the values in the requests of `raftkv recover`
-    `origin`         the evidence that two nodes' data comes from one founding of their cluster
+    `origin`         the evidence that two nodes' data comes from the same cluster
     `attendance`     the record of when each member was last heard
     `old_copy`       the values that nodes exchange to detect an old copy of a data directory
 

@@ -26,7 +26,7 @@ class MemberKind(enum.IntEnum):
     READER = 3
     """It is a read-only `SyncObj`."""
     INITIAL = 4
-    """It or a predecessor was an initial member, or lacked `join`. Without its data, it might found another cluster."""
+    """It or a predecessor was an initial member, or lacked `join`. Without its data, it might create another cluster."""
 
     @property
     def is_temporary(self) -> bool:

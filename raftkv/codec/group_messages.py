@@ -9,7 +9,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from raftkv.codec.origin import FoundingId
+from raftkv.codec.origin import UniqueId
 from raftkv.codec.peer_messages import MAX_PUBLISHED_BYTES, Digest, Name, Natural
 from raftkv.errors import ProtocolError
 from raftkv.kv.limits.size_limits import MAX_CHANNEL_BYTES
@@ -46,7 +46,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
         backup: missing before release 3.0.
     """
 
-    family: FoundingId
+    family: UniqueId
     group: Group
     leader: Name
     term: Natural
@@ -67,7 +67,7 @@ class Claim(Struct, frozen=True, array_like=True, tag=2):
     With `is_ready`, all members of `child` have its first entry on disk, so the parent may release the slots.
     """
 
-    family: FoundingId
+    family: UniqueId
     child: Name
     parent: Name
     epoch: Natural
@@ -79,7 +79,7 @@ class Claim(Struct, frozen=True, array_like=True, tag=2):
 class Decision(Struct, frozen=True, array_like=True, tag=3):
     """The answer to a `Claim`: the parent has committed RELEASE at `released_ms` on its log clock, or ABORT if None."""
 
-    family: FoundingId
+    family: UniqueId
     child: Name
     released_ms: Natural | None
 
@@ -87,7 +87,7 @@ class Decision(Struct, frozen=True, array_like=True, tag=3):
 class Relay(Struct, frozen=True, array_like=True, tag=4):
     """A message for the subscribers of the group `to`. Only one of its nodes gets it."""
 
-    family: FoundingId
+    family: UniqueId
     to: Name
     channel: Annotated[bytes, Meta(max_length=MAX_CHANNEL_BYTES)]
     message: Annotated[bytes, Meta(max_length=MAX_PUBLISHED_BYTES)]

@@ -25,15 +25,15 @@ class Holding(Struct, frozen=True, array_like=True):
 
     cluster_id: bytes
     first_cluster_id: bytes
-    founding: bytes
+    unique_id: bytes
     reach: Reach
     until_ms: UnixMs = 0
     group: str = ""
 
     def is_related_to(self, other: Holding) -> bool:
         """Return whether both are of one cluster, or one group of it, in any epoch."""
-        is_other_founding = Origin(self.founding).contradicts(Origin(other.founding))
-        return self.first_cluster_id == other.first_cluster_id and not is_other_founding
+        is_other_cluster = Origin(self.unique_id).contradicts(Origin(other.unique_id))
+        return self.first_cluster_id == other.first_cluster_id and not is_other_cluster
 
 
 class Seen(Struct, frozen=True, array_like=True):

@@ -132,9 +132,9 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         backup_log: The state of the continuous backup, or None without `backup_log_ms`.
         settings: Its numeric limits and thresholds, by name.
         cluster_id: The id of its cluster and epoch.
-        founding_id: Distinguishes clusters that were founded with the same settings. Empty if it is not known.
+        founding_id: Distinguishes clusters that were created with the same settings. Empty if it is not known.
         start_problems: What would keep it from starting again, or from rejoining its peers.
-        outgrown: If its settings could found a second cluster beside the other members, the reason and the remedy.
+        outgrown: If its settings could create a second cluster beside the other members, the reason and the remedy.
         quota_used_bytes: The size of its state as it counts towards `quota_bytes`; None without a quota.
         restore_unconfirmed: If it was restored from a backup and is still alone, the peer addresses in its settings
             that have not answered. The original cluster may run there.
@@ -147,7 +147,7 @@ class NodeReport(Struct, frozen=True, kw_only=True):
         refusals: The members that run, but that refuse it or that it refuses, with the reason.
         connected_peers: The nodes that are connected to it, whether or not they report their health.
         plain_peers: The nodes, also of other groups, with which it has a connection that is not encrypted.
-        other_foundings: The nodes of a separately founded cluster that it is meeting, with what each side holds.
+        other_foundings: The nodes of a separately created cluster that it is meeting, with what each side holds.
         backup_location_hashes: Nodes with the same `backup_to` have one of these in common. Empty without that
             setting.
         backup_fault: On the leader, why its backup settings need the operator.

@@ -15,7 +15,7 @@ are in `raftkv.kv.coordination`.
     fenced.py     transactions that commit only under a valid token
     barrier.py    Barrier
     keeper.py     renews all the leases of one client, in batches
-    founding.py   notices that the cluster was founded again
+    unique_id.py  notices that the cluster was created again
     lost.py       the `lost` events, which a local deadline sets
     backend.py    what differs between threads and asyncio, and between the kinds of source
 """

@@ -33,11 +33,11 @@ from raftkv.coordination.backend import (
     deadline_after,
     limit_until,
 )
-from raftkv.coordination.founding import Founding
 from raftkv.coordination.keeper import DEFAULT_TTL_S, check_ttl
 from raftkv.coordination.lock import name_bytes
 from raftkv.coordination.records import Delete, Entry, If, Put, Step
 from raftkv.coordination.registry import EventCursor, read_range, run_transaction
+from raftkv.coordination.unique_id import UniqueIdCheck
 from raftkv.errors import HistoryCompacted, InvalidRequest, InvalidSettings, LeaseExpired, Refused
 
 MAX_PARTIES: Final = 1_000
@@ -86,7 +86,7 @@ class BarrierOperations(Coordinated):
         key = f"{self._open}party/{lease_id:020}"
         arrive = Put(key, str(self._parties), lease_id)
         no_gate = If(self._gate, "version", "==", 0)
-        founding = Founding(self._backend)
+        unique_id = UniqueIdCheck(self._backend)
         arrival = await run_transaction(self._backend, [no_gate], [arrive, Put(self._gate, b"")], [arrive])
         epoch = epoch_of(self._backend.client())
         await self._release_groups(lease_id)
@@ -98,7 +98,7 @@ class BarrierOperations(Coordinated):
             try:
                 deleted = await self._deletion(cursor, key, math.inf if overdue else end_s - monotonic())
             except HistoryCompacted:
-                if founding.has_changed() or epoch_of(self._backend.client()) != epoch:
+                if unique_id.has_changed() or epoch_of(self._backend.client()) != epoch:
                     return False
                 raise HistoryCompacted(
                     f"it is unknown whether this party has passed the barrier {self._name!r}: it was paused for too long"
@@ -110,7 +110,7 @@ class BarrierOperations(Coordinated):
                 check_not_replaced(self._backend.client())
                 await self._backend.sleep(RETRY_S)
                 continue
-            if founding.has_changed():
+            if unique_id.has_changed():
                 return False
             if deleted is not None:
                 return deleted > 0 and await self._has_passed(lease_id, deleted)

@@ -98,9 +98,9 @@ class EventCursor:
         """Read the registry's revision."""
         return read(as_list, "RAFTKV.REGISTRY.RANGE", self._start, "END", self._end, "LIMIT", 1)
 
-    def resume(self, reply: Any, *, refounded: bool) -> list[Event]:
+    def resume(self, reply: Any, *, recreated: bool) -> list[Event]:
         """Raise `HistoryCompacted` unless the position is one of this cluster's revisions."""
-        self._foreign = self._foreign or refounded or reply[0] < self.since
+        self._foreign = self._foreign or recreated or reply[0] < self.since
         if self._foreign:
             raise HistoryCompacted(
                 f"the watch is at revision {self.since}, which this cluster has not issued: it is at revision "

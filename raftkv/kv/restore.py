@@ -25,22 +25,22 @@ from raftkv.kv.batch import NO_OFFSETS, WallOffsets, encode_offsets
 from raftkv.kv.cluster_settings import SETTINGS_ROW, decode_settings, encode_settings
 from raftkv.kv.coordination import expiry, hash_feeds, history, tasks
 from raftkv.kv.coordination.rows import COUNTERS, HISTORY, HISTORY_EXTENT, LEASES, prefix_end, u64
-from raftkv.kv.founding import founding_id
 from raftkv.kv.rows import digest as digests
 from raftkv.kv.rows.databases import SPACES
 from raftkv.kv.rows.encoding import (
     CLIENT_SESSIONS,
     CONFIGURATION_ROW,
-    FOUNDING_ROW,
     NODE_SESSIONS,
     OFFSETS_ROW,
     STATE_ROW,
+    UNIQUE_ID_ROW,
 )
 from raftkv.kv.rows.store import Store, Writes
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state, encode_state
 from raftkv.kv.shards.steps import RESTORED
 from raftkv.kv.state.keyspace import Changes, Keyspace
 from raftkv.kv.state_machine import Position, encode_position, read_position
+from raftkv.kv.unique_id import derive_unique_id
 from raftkv.kv.versions import MACHINE_VERSION
 
 COUNTER_NAMES: Final = (b"change", b"lease", b"task", b"ticket", hash_feeds.COUNTER)
@@ -62,7 +62,7 @@ def begin_restored_state(
         store: holds exactly the rows of the backup. It is not flushed.
         now_us: becomes the base.
         configuration: the encoded configuration of the new cluster.
-        new_cluster: give it a founding id of its own, because it is not a new epoch of the original.
+        new_cluster: give it a unique id of its own, because it is not a new epoch of the original.
         suspension: the reason for which a sharded group is suspended.
         keeps_location: keep a stored `backup_to`, because the result is known to take the original's place.
 
@@ -82,8 +82,8 @@ def begin_restored_state(
     writes[HISTORY_EXTENT] = msgspec.msgpack.encode(history.Extent(revision=now_us, compacted=now_us))
     writes.update({space.cleared_row: u64(now_us) for space in SPACES})
     writes[CONFIGURATION_ROW] = configuration
-    if new_cluster and store.get(FOUNDING_ROW) is not None:
-        writes[FOUNDING_ROW] = founding_id(configuration, now_us, before.term + 1, before.clock_ms)
+    if new_cluster and store.get(UNIQUE_ID_ROW) is not None:
+        writes[UNIQUE_ID_ROW] = derive_unique_id(configuration, now_us, before.term + 1, before.clock_ms)
     if before.offsets != NO_OFFSETS:  # a new machine may reuse a voter's name, but does not have its clock
         writes[OFFSETS_ROW] = encode_offsets(WallOffsets(before.offsets.cluster_ms))
     if (shards := decode_state(store.get(SHARDS_ROW))) is not None:

@@ -67,9 +67,9 @@ class FeedCursor:
         """See `Cursor`."""
         return Command((b"RAFTKV.HTRACK", self._key), Kind.WRITE, as_integer)
 
-    def resume(self, reply: Any, *, refounded: bool) -> list[Any]:
+    def resume(self, reply: Any, *, recreated: bool) -> list[Any]:
         """See `Cursor`."""
-        if refounded or reply < self._position:
+        if recreated or reply < self._position:
             self._position = 0  # no feed has this position, so the gap is reported even if the restart fails
             raise HistoryCompacted("the cluster has lost the watch's position")
         return []

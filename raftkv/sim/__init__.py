@@ -15,7 +15,7 @@ Each line below imports only from earlier lines:
 - `workloads`: the clients.
 - `swarm`: draws the configuration of a seed. `liveness`: the recovery checks.
 - `faults`: the fault plan, and the functions that inject each kind of fault.
-- `successors`: a refounded or restored cluster on the same machines. `sole_voter`: a copy from before the cluster grew.
+- `successors`: a recreated or restored cluster on the same machines. `sole_voter`: a copy from before the cluster grew.
 - `cluster`: the run of one seed. Start reading here.
 - `runner`: many seeds in parallel. `shrink`: reduces a failing fault plan.
 - `report`: totals over many seeds.

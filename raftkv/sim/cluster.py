@@ -32,7 +32,7 @@ from raftkv.sim.faults.upgrades import finish_upgrade, upgrade_refused
 from raftkv.sim.liveness import RECOVERY_TIMEOUT_MS, LivenessChecker, compare_states
 from raftkv.sim.node import SimNode
 from raftkv.sim.sole_voter import restore_sole_voter
-from raftkv.sim.successors import refound, restore, successor_swarm
+from raftkv.sim.successors import recreate, restore, successor_swarm
 from raftkv.sim.swarm import Swarm, draw_swarm
 from raftkv.sim.trace import Trace, Violation
 from raftkv.sim.workloads.caches import Caches
@@ -282,7 +282,7 @@ class Cluster:
             compare_states(self.nodes, self.checker.model)
         if self.swarm.successor:
             second = Cluster(self.seed, Run(swarm=successor_swarm(self.swarm), node_class=self._node_class), self)
-            (refound if self.swarm.successor == "refounding" else restore)(self, second, stream(self.seed, "restarts"))
+            (recreate if self.swarm.successor == "refounding" else restore)(self, second, stream(self.seed, "restarts"))
         return self._outcome()
 
     def _begin_programs(self) -> None:

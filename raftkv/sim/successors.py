@@ -1,6 +1,6 @@
 """A second cluster on the same machines and with the same settings, which follows a seed's ordinary run.
 
-- *Refounding*: all nodes start without their volumes, form a cluster and serve clients. At the end the volumes return.
+- *Recreation*: all nodes start without their volumes, form a cluster and serve clients. At the end the volumes return.
 - *Restore*: one node is restored from a backup of the first cluster, and the others join it with empty directories.
 
 In both cases the operator then restarts machines on either cluster's directory, in random order. Each cluster has its
@@ -59,7 +59,7 @@ def successor_swarm(swarm: Swarm) -> Swarm:
     )
 
 
-def refound(first: SimulatedCluster, second: SimulatedCluster, rng: random.Random) -> None:
+def recreate(first: SimulatedCluster, second: SimulatedCluster, rng: random.Random) -> None:
     """Found `second` in place of the converged cluster `first`, mix the two, and check that both keep their data."""
     first.world.trace.count("all", "refounded")
     _run_only(second, first)

@@ -75,9 +75,9 @@ def cluster_id(name: str, members: Iterable[Member], nonce: bytes = b"") -> byte
     """Return the 16-byte cluster id: a hash of the name and of the initial members' ids and addresses, in any order.
 
     Differently configured clusters therefore never accept each other. Nodes that bootstrap together share nothing but
-    their configuration. A node that founds a cluster by itself adds a random `nonce`: if it loses its directory and
-    founds another cluster with the same settings, the members of the first cluster will reject the second.
-    Several nodes that found a cluster again get the same id; `codec.origin` keeps those clusters apart.
+    their configuration. A node that creates a cluster by itself adds a random `nonce`: if it loses its directory and
+    creates another cluster with the same settings, the members of the first cluster will reject the second.
+    Several nodes that create a cluster again get the same id; `codec.origin` keeps those clusters apart.
     """
     digest = hashlib.sha256(nonce)
     texts = [name]

@@ -1,6 +1,6 @@
 """What the operator knows of its cluster: who is a member, and who holds which writes.
 
-The operator writes only to the cluster that it founded first, and never destroys the last copy of a write by its own
+The operator writes only to the cluster that it created first, and never destroys the last copy of a write by its own
 choice, unless it takes the whole cluster back to a backup or a copy. So every write can be recovered, whatever else has
 happened.
 """
@@ -30,7 +30,7 @@ class Fleet:
         self.names = {}
         """The peer address of each node that there has ever been."""
         self.identity = None
-        """The cluster id and the founding id of the operator's cluster."""
+        """The cluster id and the unique id of the operator's cluster."""
         self.view = None
         """The latest status from that cluster's most current node."""
         self.keys, self.written_index = set(), 0
@@ -66,7 +66,7 @@ class Fleet:
             self.shell.comment(f"VIOLATION of {rule}: {text}")
 
     def adopt(self, host):
-        """Wait until `host` has founded or recovered a cluster, and make that the operator's."""
+        """Wait until `host` has created or recovered a cluster, and make that the operator's."""
         assert self.wait(lambda: host.leader and host.status.report.founding_id, DEADLINE_SECONDS), host.warnings
         self.identity = host.status.report.cluster_id, host.status.report.founding_id
 

@@ -21,7 +21,7 @@ class _Repair:
         self._fleet, self._is_done, self._heard = fleet, False, []
         self._remedies = (
             (advice.OWN_SETTINGS, self._correct_settings),
-            (advice.FOUNDS_AGAIN, self._allow_growth),
+            (advice.CREATES_AGAIN, self._allow_growth),
             (advice.SERVE_RESTORED, self._serve_restored),
             (advice.EMPTY_THIS, self._start_empty),
             (advice.JOIN, self._join),
@@ -114,10 +114,10 @@ class _Repair:
         return self._start_empty(host, found)
 
     def _allow_growth(self, host, found):
-        founder = self._fleet.named(found[1])
-        if not (founder and "cluster" in founder.settings) or "initial_cluster_state" in founder.settings:
+        member = self._fleet.named(found[1])
+        if not (member and "cluster" in member.settings) or "initial_cluster_state" in member.settings:
             return False
-        return self._restart(founder, **founder.settings, initial_cluster_state="existing")
+        return self._restart(member, **member.settings, initial_cluster_state="existing")
 
     def _serve_restored(self, host, found):
         """End the second cluster beside which the operator's restored node refuses to serve."""

@@ -39,7 +39,7 @@ class Script:
 
     def draw(self):
         rng = self._rng
-        steps = [*self._setup(), f"found {' '.join(self._used)}", *self._opening()]
+        steps = [*self._setup(), f"create {' '.join(self._used)}", *self._opening()]
         faults = self._mix(*self._faults())
         fault_rate = rng.choice((0, 0, 0.2, 0.5)) * (self._network != "loopback")
         moves = self._choose_moves()
@@ -60,7 +60,7 @@ class Script:
         return [self._partition, self._delay, self._move, self._unresolve]
 
     def _opening(self):
-        """Return the steps between the founding and the first move."""
+        """Return the steps between the cluster's creation and the first move."""
         return []
 
     def _setup(self):

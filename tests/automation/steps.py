@@ -8,7 +8,7 @@ import signal
 from contextlib import closing
 from typing import NamedTuple
 
-from raftkv.storage.disk import FOUND_ONCE_PATH
+from raftkv.storage.disk import CREATE_ONCE_PATH
 from tests.automation import commands, copies, rules
 from tests.automation.fleet import Fleet
 from tests.automation.hosts import Host, SyncObjHost
@@ -92,12 +92,12 @@ class Operator:
 
     # Processes and directories.
 
-    def found(self, *hosts):
-        """Found a cluster. If other hosts may join it, give the initial members the settings for that at once."""
+    def create(self, *hosts):
+        """Create a cluster. If other hosts may join it, give the initial members the settings for that at once."""
         self.render(*hosts)
         for host in filter(self._fleet.is_tested, hosts):
             if host.has_disk and "syncobj" not in host.traits:
-                self._fleet.shell.record(f"mkdir -p {host.directory}; touch {host.directory / FOUND_ONCE_PATH}")
+                self._fleet.shell.record(f"mkdir -p {host.directory}; touch {host.directory / CREATE_ONCE_PATH}")
                 existing = growing(host.directory)
                 host.settings |= existing if len(hosts) < len(self._fleet.hosts) else {}
         self.start(*hosts)

@@ -42,9 +42,7 @@ def test_machines_in_network_namespaces_keep_the_rules():
     has_tools = shutil.which("unshare") and shutil.which("ip", path=f"{os.environ['PATH']}:/usr/sbin")
     if not has_tools or subprocess.run([*ISOLATED, "true"], check=False).returncode:
         pytest.skip("needs unshare, iproute2 and permission to create namespaces")
-    script = (
-        "install n1; install n2; found n1; standby n2; start n2; until standby n2; wipe n2; render n2; start n2; repair"
-    )
+    script = "install n1; install n2; create n1; standby n2; start n2; until standby n2; wipe n2; render n2; start n2; repair"
     options = ["--namespaces", "--verbose", "--script", script]
     done = subprocess.run(
         [sys.executable, "-m", "tests.automation", *options], capture_output=True, text=True, check=False

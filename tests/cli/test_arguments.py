@@ -142,7 +142,7 @@ def test_a_help_option_inside_the_locked_command_is_refused(words):
 
 
 def test_the_members_of_repeated_cluster_options_add_up():
-    """The last one alone would found a cluster of its own."""
+    """The last one alone would create a cluster of its own."""
 
     def members(*lists):
         words = [word for each in lists for word in ("--cluster", each)]

@@ -187,11 +187,11 @@ def reconnects(harness: ClientHarness, **fields: Answer) -> bool:
     harness.world.down = set(NODES)
     harness.do(GET, timeout_s=0.1)
     harness.world.down = set()
-    harness.world.founding = {name.encode(): value for name, value in fields.items()}
+    harness.world.origin = {name.encode(): value for name, value in fields.items()}
     return harness.do(GET) == [None]
 
 
-def test_a_cluster_that_was_founded_again_is_refused() -> None:
+def test_a_cluster_that_was_created_again_is_refused() -> None:
     """So are its nodes before they have formed it. A restored cluster and ephemeral nodes are accepted."""
     harness = ClientHarness()
     assert reconnects(harness, founding=b"f1", epoch=0)
@@ -203,11 +203,11 @@ def test_a_cluster_that_was_founded_again_is_refused() -> None:
     assert not reconnects(harness, founding=b"f2", epoch=0)
 
 
-def test_a_client_that_connected_while_the_cluster_formed_learns_its_founding() -> None:
+def test_a_client_that_connected_while_the_cluster_formed_learns_its_unique_id() -> None:
     """It asks again when it refreshes the member list."""
     harness = ClientHarness()
     assert reconnects(harness, founding=b"", epoch=0)
-    harness.world.founding[b"founding"] = b"f1"
+    harness.world.origin[b"founding"] = b"f1"
     harness.world.now_s += 3_600
     assert harness.do(GET) == [None]
     assert not reconnects(harness, founding=b"f2", epoch=0)

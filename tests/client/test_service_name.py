@@ -25,8 +25,8 @@ def bulk(data):
     return b"$%d\r\n%s\r\n" % (len(data), data)
 
 
-def hello(founding):
-    return b"%2\r\n" + b"".join(map(bulk, (b"cluster", b"c", b"founding", founding)))
+def hello(unique_id):
+    return b"%2\r\n" + b"".join(map(bulk, (b"cluster", b"c", b"founding", unique_id)))
 
 
 def status(leader):

@@ -1,4 +1,4 @@
-"""Origins distinguish the foundings of a cluster, also before it has a founding id."""
+"""Origins distinguish clusters with the same settings, also before they have a unique id."""
 
 import msgspec
 import pytest
@@ -20,7 +20,7 @@ from tests.codec.samples import hello
         (Origin(b"a", (1,)), Origin(), False, False),
     ],
 )
-def test_founding_ids_decide_and_otherwise_members(one, other, tied, contradicts):
+def test_unique_ids_decide_and_otherwise_members(one, other, tied, contradicts):
     """Without comparable evidence, two origins are neither tied nor in contradiction."""
     assert one.is_tied_to(other) is other.is_tied_to(one) is tied
     assert one.contradicts(other) is other.contradicts(one) is contradicts
@@ -42,7 +42,7 @@ def test_the_origin_of_a_large_cluster_fits_a_handshake_and_has_the_voters():
     assert len(msgspec.msgpack.encode(longest)) < MAX_HANDSHAKE_BYTES
 
 
-def test_another_founding_is_no_later_epoch():
+def test_another_unique_id_is_no_later_epoch():
     """So a node of a second cluster that was recovered cannot stop the real nodes."""
     real = hello("n1", first_cluster_id=b"root", origin=Origin(b"a", (1,)))
     later = {"first_cluster_id": b"root", "cluster_id": b"later", "epoch": 1}

@@ -15,7 +15,7 @@ from raftkv.sim.env.store import ModelStore
 DROPPED_STATE_MARKER = DROPPED
 REFUSAL_PHRASES = (
     meeting.OTHER_CLUSTER,
-    meeting.OTHER_FOUNDING,
+    meeting.OTHER_CREATION,
     meeting.NEEDS_JOIN,
     meeting.WRONG_NODE,
     handshake.WRONG_SECRET,

@@ -119,7 +119,7 @@ def test_only_idle_pods_have_the_maintenance_label():
 
 
 def test_growing_replaces_no_pod():
-    """The members are outside the pod template, and the new pods join instead of founding a cluster."""
+    """The members are outside the pod template, and the new pods join instead of creating a cluster."""
     three, five = objects(), objects("--set=replicas=5,initialClusterState=existing")
     assert three["StatefulSet"]["spec"]["template"] == five["StatefulSet"]["spec"]["template"]
     first, grown = (tomllib.loads(one["ConfigMap"]["data"]["raftkv.toml"]) for one in (three, five))

@@ -59,7 +59,7 @@ def test_the_restore_pods_have_the_volumes_and_the_user_of_the_nodes():
     ids=["compose", "systemd", "manifest"],
 )
 def test_a_backup_is_restored_as_the_guide_says(describe, restoring):
-    """The emptied nodes found no cluster while they wait, and then join the restored one with unchanged commands."""
+    """The emptied nodes create no cluster while they wait, and then join the restored one with unchanged commands."""
     names, hosts, commands, environments, settings, checks = zip(*describe(), strict=True)
     restore = ["raftkv", *documented(restoring, r"(backup restore .*)")]
     with ExitStack() as stack:

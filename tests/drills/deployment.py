@@ -23,8 +23,8 @@ from tests.ports import free_base
 from tests.waiting import DEADLINE_SECONDS, run_program, wait_until
 
 NODE = ("-m", "raftkv", "node", "--stop-at-end-of-input", "--config")
-FOUNDERS = ("n1", "n2", "n3")
-NAMES = (*FOUNDERS, "n4", "n5")
+INITIAL_MEMBERS = ("n1", "n2", "n3")
+NAMES = (*INITIAL_MEMBERS, "n4", "n5")
 WORKER, WORKER_PASSWORD = "jobs", "the-workers-password"
 WORKER_RULES = "~* &* +@read +@write +@pubsub +@transaction +@scripting +select +ping +time +info +client|setname"
 """What the job queues need for their data. It does not include CLIENT SETINFO."""
@@ -67,7 +67,7 @@ class Deployment:
         self.settings = {"request_timeout_ms": "300s", "emulate_redis": "7.4"}
         """Added to a node's settings at each start. The guide asks for these for job queues and caches."""
         self._initial_settings = {}
-        self.run("init", self.prod, *(f"--node={name}={HOST}:{self.ports[name]}" for name in FOUNDERS))
+        self.run("init", self.prod, *(f"--node={name}={HOST}:{self.ports[name]}" for name in INITIAL_MEMBERS))
 
     def run(self, *arguments, check=True):
         """Run the `raftkv` command, and return its output."""
@@ -88,11 +88,11 @@ class Deployment:
         leader = wait_until("a leader", lambda: self.status()["leader"])
         return sorted(self.running(), key=lambda name: name == leader)
 
-    def found(self, release=None):
-        for name in FOUNDERS:
+    def create_cluster(self, release=None):
+        for name in INITIAL_MEMBERS:
             self.start(name, release)
         self.run("bootstrap", "--config", self.prod / "operator.toml")
-        for name in FOUNDERS:
+        for name in INITIAL_MEMBERS:
             self.wait_until_ready(name)
         self.settings["initial_cluster_state"] = "existing"
         with raftkv.connect(self.access(self.ports["n1"]).raftkv_url, timeout=DEADLINE_SECONDS) as client:
@@ -132,9 +132,9 @@ class Deployment:
     def access(self, port):
         """Return the current credentials, for programs that connect to `port`."""
         password = (self.prod / "password").read_text().strip()
-        return Access(port, [self.ports[name] for name in FOUNDERS], password, self.prod / "ca.crt")
+        return Access(port, [self.ports[name] for name in INITIAL_MEMBERS], password, self.prod / "ca.crt")
 
-    def start_balancer(self, names=FOUNDERS):
+    def start_balancer(self, names=INITIAL_MEMBERS):
         """Run the published HAProxy configuration with the addresses of the nodes `names`, and return its port."""
         if not shutil.which("haproxy"):
             pytest.skip("haproxy is not installed")

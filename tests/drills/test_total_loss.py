@@ -6,7 +6,7 @@ import pytest
 
 import raftkv
 from tests.drills import clients, queues
-from tests.drills.deployment import FOUNDERS
+from tests.drills.deployment import INITIAL_MEMBERS
 from tests.drills.program import running
 from tests.waiting import DEADLINE_SECONDS, wait_until
 
@@ -48,9 +48,9 @@ def wait_until_backed_up(deployment):
 
 
 def lose_all_machines(deployment):
-    for name in FOUNDERS:
+    for name in INITIAL_MEMBERS:
         deployment.nodes[name].kill()
-    for name in FOUNDERS:
+    for name in INITIAL_MEMBERS:
         deployment.nodes[name].wait(DEADLINE_SECONDS)
         shutil.rmtree(deployment.prod / name / "data")
 
@@ -58,10 +58,10 @@ def lose_all_machines(deployment):
 def restore(deployment):
     backup = deployment.settings["backup_to"], "--key-file", deployment.settings["backup_key_file"]
     deployment.run("backup", "verify", *backup)
-    for name in FOUNDERS:
+    for name in INITIAL_MEMBERS:
         deployment.start(name)
     deployment.run("backup", "restore", backup[0], "--config", deployment.prod / "operator.toml", "--yes")
-    assert [node["membership"] for node in deployment.status()["nodes"]] == ["voter"] * len(FOUNDERS)
+    assert [node["membership"] for node in deployment.status()["nodes"]] == ["voter"] * len(INITIAL_MEMBERS)
 
 
 def test_losing_all_machines_twice(deployment):
@@ -73,7 +73,7 @@ def test_losing_all_machines_twice(deployment):
         "backup_log_ms": "1s",
         "backup_key_file": str(key_file),
     }
-    deployment.found()
+    deployment.create_cluster()
     access, programs = deployment.access(deployment.start_balancer()), []
     with (
         running(KINDS, access, deployment.directory / "programs", programs) as wait_for_progress,

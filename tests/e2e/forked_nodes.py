@@ -100,7 +100,7 @@ def start_node(nodes: Nodes, name: str) -> NodeProcess:
         return nodes.start(name)
     for missing in {one.name for one in nodes.specs} - _servers.keys():  # all at once, so that they load in parallel
         _servers[missing] = ForkServer()
-    spec.allow_founding(nodes.specs)
+    spec.allow_creation(nodes.specs)
     output.parent.mkdir(parents=True, exist_ok=True)
     output.touch()
     arguments = [*map(str, command[len(_PROGRAM) :]), STOP_WITH_PARENT]

@@ -338,8 +338,8 @@ def test_all_members_move_at_once(begin: Begin) -> None:
 
 
 @pytest.mark.simulated
-def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
-    """The wiped founder gets founding settings while the others are down. It stops as soon as they dial it."""
+def test_a_first_node_that_lost_its_data_begins_no_second_cluster_of_the_same_id(begin: Begin) -> None:
+    """The wiped first node gets settings that create a cluster while the others are down. It stops as soon as they dial it."""
     cluster = begin(1, 3)
     cluster.join()
     cluster.join()
@@ -365,7 +365,7 @@ def test_a_founder_that_lost_its_data_begins_no_second_cluster_of_the_same_id(be
 
 @pytest.mark.simulated
 def test_the_epoch_before_ends_when_it_meets_the_next(begin: Begin) -> None:
-    """Two of three nodes were thought to be lost, and n1 has founded the cluster again. They come back with their data, and stop."""
+    """Two of three nodes were thought to be lost, and n1 has created the cluster again. They come back with their data, and stop."""
     cluster = begin(3, 3)
     cluster.wait_until_equal()
     cluster.kill("n1", "n2", "n3")

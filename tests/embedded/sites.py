@@ -1,4 +1,4 @@
-"""The addresses and directories of embedded nodes that found a cluster."""
+"""The addresses and directories of embedded nodes that create a cluster."""
 
 import asyncio
 from contextlib import ExitStack, contextmanager
@@ -23,7 +23,7 @@ class Site:
         self._stack = stack
 
     def node(self, name="n1", *, listens=False, grows=False, **settings):
-        """A node that has not been started. Unless it `listens`, it founds at once, as if no member could reach it.
+        """A node that has not been started. Unless it `listens`, it creates its cluster at once, as if no member could reach it.
 
         If it `grows`, it lets other nodes join.
         """

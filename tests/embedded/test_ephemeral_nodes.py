@@ -131,9 +131,9 @@ def test_a_node_of_its_own_begins_with_nothing(own_logging: None) -> None:
 @pytest.mark.long
 def test_nodes_that_joined_leave_no_vote_behind(own_logging: None) -> None:
     first, *others = (f"{HOST}:{port}" for port in Ports.free(3).peer)
-    with Node(None, name="n1", client=None, peer=first) as founder:
+    with Node(None, name="n1", client=None, peer=first) as first_node:
         for name, peer in zip(("voter", "standby"), others, strict=True):
             with Node(None, name=name, client=None, peer=peer, join=first, standby=name == "standby") as node:
                 ReplicatedCounter(node, "visits").add()
-        assert ReplicatedCounter(founder, "visits").add() == 3
-        assert {one.name: one.membership for one in founder.status().nodes} == {"n1": "voter", "voter": "learner"}
+        assert ReplicatedCounter(first_node, "visits").add() == 3
+        assert {one.name: one.membership for one in first_node.status().nodes} == {"n1": "voter", "voter": "learner"}

@@ -13,7 +13,7 @@ from raftkv.admin.diagnosis.checks import CHECKS
 from raftkv.admin.diagnosis.survey import Survey, missing_quorum
 from raftkv.codec.status import ClusterStatus
 from raftkv.node.membership.join import JoinProtocol
-from raftkv.server.startup import founding
+from raftkv.server.startup import creation
 from raftkv_cli.main import main
 from tests.embedded.sites import eventually, serves, site_at
 
@@ -52,15 +52,15 @@ def wipe(site, *nodes):
 
 
 @pytest.mark.simulated
-def test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised(site):
-    founder = site.node().start()
-    founder.client.set("key", "value")
+def test_an_empty_newcomer_does_not_stop_a_first_node_and_joins_as_advised(site):
+    first_node = site.node().start()
+    first_node.client.set("key", "value")
     newcomer = site.node("n2", cluster=site.peers).start(serving=False)
     eventually(
-        lambda: founder._run._stopped or f"restart n2 with --join {site.peers['n1']}" in status(newcomer).waiting
+        lambda: first_node._run._stopped or f"restart n2 with --join {site.peers['n1']}" in status(newcomer).waiting
     )
-    assert serves(founder), "an empty node has stopped the only copy"
-    founder.close()
+    assert serves(first_node), "an empty node has stopped the only copy"
+    first_node.close()
     with site.node(restored=True, listens=True) as copy:
         assert serves(copy)
     site.node(grows=True).start()
@@ -70,16 +70,16 @@ def test_an_empty_newcomer_does_not_stop_a_founder_and_joins_as_advised(site):
 
 @pytest.mark.simulated
 def test_both_sides_of_a_second_cluster_report_what_each_holds(site):
-    founder = site.node(grows=True).start()
+    first_node = site.node(grows=True).start()
     survivor = site.node("n3", join=site.peers["n1"], standby=True).start()
     survivor.close()
-    wipe(site, founder)
-    founder = site.node(grows=True).start()
+    wipe(site, first_node)
+    first_node = site.node(grows=True).start()
     site.node("n2", join=site.peers["n1"], standby=True).start()
     with capture_logs() as logs:
         survivor.start(serving=False)
         eventually(
-            lambda: all("n1 holds" in doctor(node) and "n3 holds" in doctor(node) for node in (founder, survivor))
+            lambda: all("n1 holds" in doctor(node) and "n3 holds" in doctor(node) for node in (first_node, survivor))
         )
     assert "network" not in doctor(survivor)
     assert "n1" in [event["peer"] for event in logs if event["event"] == "other_founding"]
@@ -134,7 +134,7 @@ def test_a_node_that_waits_to_be_admitted_advises_no_recovery(site, monkeypatch)
 
 
 @pytest.mark.simulated
-def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_found_once_it_has_ended(site):
+def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_create_a_cluster_once_it_has_ended(site):
     one, two = start_pair(site)
     eventually(lambda: serves(one))
     one.close()
@@ -154,9 +154,9 @@ def test_wiped_voters_wait_for_a_reader_of_a_later_epoch_and_found_once_it_has_e
 
 @pytest.mark.simulated
 def test_a_node_that_joins_listed_callers_does_not_join_a_reader(site, monkeypatch):
-    founder = site.node().start()
+    first_node = site.node().start()
     reader = start_reader(site, "n2")
-    wipe(site, founder)
+    wipe(site, first_node)
     monkeypatch.setattr(Node, "_JOINS_CALLER", True)
     cluster = {name: site.peers[name] for name in ("n1", "n2")}
     one = site.node(cluster=cluster).start(serving=False)
@@ -167,11 +167,11 @@ def test_a_node_that_joins_listed_callers_does_not_join_a_reader(site, monkeypat
 
 
 @pytest.mark.simulated
-def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, monkeypatch):
-    founder = site.node().start()
+def test_a_wiped_first_node_names_an_old_reader_and_creates_a_cluster_once_it_has_ended(site, monkeypatch):
+    first_node = site.node().start()
     reader = start_reader(site, "n2")
-    monkeypatch.setattr(founding, "listen_seconds", lambda settings: 2.0)
-    wipe(site, founder)
+    monkeypatch.setattr(creation, "listen_seconds", lambda settings: 2.0)
+    wipe(site, first_node)
     with capture_logs() as logs, ThreadPoolExecutor(1) as pool:
         started = pool.submit(site.node(listens=True).start)
         eventually(lambda: any("n2 holds" in event.get("reason", "") for event in logs))
@@ -181,8 +181,8 @@ def test_a_wiped_founder_names_an_old_reader_and_founds_once_it_has_ended(site, 
 
 
 @pytest.mark.simulated
-def test_a_wiped_founder_does_not_wait_for_a_reader_that_never_got_any_data(site, monkeypatch):
-    monkeypatch.setattr(founding, "listen_seconds", lambda settings: 2.0)
+def test_a_wiped_first_node_does_not_wait_for_a_reader_that_never_got_any_data(site, monkeypatch):
+    monkeypatch.setattr(creation, "listen_seconds", lambda settings: 2.0)
     one, two = start_pair(site)
     eventually(lambda: serves(one))
     two.close()

@@ -60,7 +60,7 @@ def plant_in_processes(rule, scenario):
     return register
 
 
-@plant_in_processes(rules.SAFE_ADVICE, "newcomers-list-a-founder")
+@plant_in_processes(rules.SAFE_ADVICE, "newcomers-list-a-first-node")
 def the_only_copy_is_told_to_rejoin(patch):
     """A node that refuses another cluster advises moving its own directory away."""
     decision = meeting.Decision(meeting.Action.REFUSE, meeting.Remedy.JOIN_EPOCH)

@@ -13,7 +13,7 @@ from raftkv.admin import bootstrap
 from raftkv.backup.full import unpack as restoring
 from raftkv.errors import InvalidSettings
 from raftkv.node import assembly
-from raftkv.node.membership import founders
+from raftkv.node.membership import initial_members
 from raftkv.node.membership.join import JoinProtocol
 from raftkv.node.repair import old_copy
 from raftkv.node.repair.old_copy import OldCopyGuard
@@ -26,7 +26,7 @@ from raftkv.server.backup.move import BackupMove
 from raftkv.server.backup.service import BackupService
 from raftkv.server.config.settings import Address
 from raftkv.server.peers import peer_transport
-from raftkv.server.startup import data_directory, decision, existing_cluster, founding, join, restore_guard
+from raftkv.server.startup import creation, data_directory, decision, existing_cluster, join, restore_guard
 from raftkv.storage import start_record
 from raftkv_cli.commands import bootstrap as bootstrap_command
 from tests.automation import rules
@@ -36,7 +36,7 @@ from tests.mutants.selection import ROOT
 
 MUTANT_VARIABLE = "SERVER_SIM_MUTANT"
 _MAX_SEEDS = 30
-_SECOND_CLUSTER = "founds a second cluster"
+_SECOND_CLUSTER = "creates a second cluster"
 
 
 @dataclass(frozen=True)
@@ -85,8 +85,8 @@ def plant_in_servers(rule, scenario, *, finds=rules.SPARES_MAJORITY, pattern="")
 
 
 @plant_in_servers("existing-cluster", "servers-return-empty", pattern="say that the cluster exists")
-def servers_found_without_bootstrap(patch):
-    """Empty servers found their cluster as soon as none of them finds a member with data."""
+def servers_create_a_cluster_without_bootstrap(patch):
+    """Empty servers create their cluster as soon as none of them finds a member with data."""
     _create_unasked(patch, lambda facts: facts.answers and facts.settings.cluster)
 
 
@@ -155,7 +155,7 @@ def bootstrap_does_not_wait_for_every_node(patch):
 
 @plant_in_servers("existing-cluster", "install-script-runs-again", pattern="after `raftkv bootstrap`")
 def an_inquiry_releases_a_waiting_node(patch):
-    """The question whether a node is empty already lets it found the cluster."""
+    """The question whether a node is empty already lets it create the cluster."""
     veto = existing_cluster.ClusterSearch.veto
 
     def releasing(host, caller):
@@ -184,8 +184,8 @@ def dead_standbys_outweigh_the_voters(patch):
     )
 
 
-@plant_in_servers("restore-asks", "backup-of-an-earlier-founding-is-dialed", pattern="serves a restored backup")
-def a_restored_node_ignores_callers_of_another_founding(patch):
+@plant_in_servers("restore-asks", "backup-of-an-earlier-cluster-is-dialed", pattern="serves a restored backup")
+def a_restored_node_ignores_callers_of_another_cluster(patch):
     """It serves beside a cluster that has a leader, and counts it as a member."""
     veto = restore_guard.RestoreGuard.veto
 
@@ -195,8 +195,8 @@ def a_restored_node_ignores_callers_of_another_founding(patch):
     patch.setattr(restore_guard.RestoreGuard, "veto", only_its_own)
 
 
-@plant_in_servers("existing-cluster", "empty-joiners-meet-a-founder", pattern="say that the cluster exists")
-def an_empty_joiner_votes_for_a_founder(patch):
+@plant_in_servers("existing-cluster", "empty-joiners-meet-an-initial-member", pattern="say that the cluster exists")
+def an_empty_joiner_votes_for_an_initial_member(patch):
     """Its own settings say that the cluster exists, but the node through which it joined has lost its data."""
 
     def only_peers_count(protocol):
@@ -211,27 +211,29 @@ def a_copy_counts_once_a_majority_has_answered(patch):
     patch.setattr(OldCopy, "is_term_current", lambda copy: 2 * len(copy.silent()) < len(copy._raft.view.voting))
 
 
-@plant_in_servers("founding-list", "founder-returns-empty-while-a-later-voter-is-down", pattern="on its disk")
-def a_disk_joins_outside_the_founding_list(patch):
+@plant_in_servers("founding-list", "first-node-returns-empty-while-a-later-voter-is-down", pattern="on its disk")
+def a_disk_joins_outside_the_initial_members(patch):
     """The leader counts only the votes of unlisted nodes."""
-    left_behind = founders.left_behind
-    patch.setattr(founders, "left_behind", lambda listed, configuration, disks: left_behind(listed, configuration, ()))
+    left_behind = initial_members.left_behind
+    patch.setattr(
+        initial_members, "left_behind", lambda listed, configuration, disks: left_behind(listed, configuration, ())
+    )
 
 
-@plant_in_servers("founding-list", "founder-is-cut-off-from-ephemeral-voters", pattern="are a majority")
-def ephemeral_nodes_outvote_the_founding_list(patch):
+@plant_in_servers("founding-list", "first-node-is-cut-off-from-ephemeral-voters", pattern="are a majority")
+def ephemeral_nodes_outvote_the_initial_members(patch):
     """The leader counts only the disks of unlisted nodes."""
-    patch.setattr(founders, "left_behind", lambda listed, configuration, disks: set(disks) - set(listed))
+    patch.setattr(initial_members, "left_behind", lambda listed, configuration, disks: set(disks) - set(listed))
 
 
-@plant_in_servers(rules.RECOVERS, "ephemeral-founder-is-joined", finds=rules.RECOVERS, pattern="is ephemeral")
-def an_ephemeral_founder_binds_its_cluster(patch):
+@plant_in_servers(rules.RECOVERS, "ephemeral-first-node-is-joined", finds=rules.RECOVERS, pattern="is ephemeral")
+def an_ephemeral_first_node_binds_its_cluster(patch):
     """It states its list, although it needs those settings at every start."""
     for module in (server, wiring):
-        patch.setattr(module, "founders_of", founding._founding_list)
+        patch.setattr(module, "initial_members_of", creation._creation_list)
 
 
-@plant_in_servers(rules.KEEPS_RUNNING, "founder-restarts-with-outgrown-settings", finds=rules.KEEPS_RUNNING)
+@plant_in_servers(rules.KEEPS_RUNNING, "first-node-restarts-with-outgrown-settings", finds=rules.KEEPS_RUNNING)
 def outgrown_settings_stop_a_node_with_data(patch):
     """It refuses to start, which protects nothing."""
     outgrown = assembly.NodeAssembly.outgrown
@@ -267,21 +269,21 @@ def _lead_at_once(patch):
     patch.setattr(Raft, "listening_ticks", property(lambda raft: len(raft.view.voting) != 1 and listening_ticks(raft)))
 
 
-@plant_in_servers("no-second-cluster", "vanished-founder-returns-empty", pattern=_SECOND_CLUSTER)
-def an_empty_founder_does_not_listen(patch):
-    """It founds at once, although it may have got its first settings back."""
+@plant_in_servers("no-second-cluster", "vanished-first-node-returns-empty", pattern=_SECOND_CLUSTER)
+def an_empty_first_node_does_not_listen(patch):
+    """It creates a cluster at once, although it may have got its first settings back."""
     _lead_at_once(patch)
 
 
 @plant_in_servers("old-copy-sole-voter", "copy-of-a-sole-voter-meets-a-later-voter", pattern="without committed")
-def a_founders_copy_does_not_listen(patch):
+def a_first_nodes_copy_does_not_listen(patch):
     """It leads at once, although its first settings may have come back with it."""
     _lead_at_once(patch)
 
 
-@plant_in_servers("no-second-cluster", "stopped-founder-starts-again", pattern="had refused to serve before")
-def a_stopped_founder_forgets_its_refusal(patch):
-    """A founder that a member has stopped serves again as soon as a supervisor restarts it."""
+@plant_in_servers("no-second-cluster", "stopped-first-node-starts-again", pattern="had refused to serve before")
+def a_stopped_first_node_forgets_its_refusal(patch):
+    """A first node that a member has stopped serves again as soon as a supervisor restarts it."""
     patch.setattr(data_directory, "load_refusal", lambda disk, cluster_id: None)
 
 
@@ -299,8 +301,8 @@ def a_copy_of_the_only_voter_serves_beside_a_later_voter(patch):
     patch.setattr(OldCopyGuard, "heard", heard_and_met)
 
 
-@plant_in_servers("founder-is-dialed", "vanished-founder-still-seems-connected", pattern=_SECOND_CLUSTER)
-def a_dead_connection_hides_a_wiped_founder(patch):
+@plant_in_servers("founder-is-dialed", "vanished-initial-member-still-seems-connected", pattern=_SECOND_CLUSTER)
+def a_dead_connection_hides_a_wiped_initial_member(patch):
     """While a vanished member still seems connected, the others break off the handshake with its empty successor."""
     objection = peer_transport.PeerNetwork.objection
 
@@ -311,8 +313,8 @@ def a_dead_connection_hides_a_wiped_founder(patch):
     patch.setattr(peer_transport.PeerNetwork, "objection", early)
 
 
-@plant_in_servers("founder-is-dialed", "moved-founder-returns-empty", pattern=_SECOND_CLUSTER)
-def a_moved_founder_is_dialed_at_its_first_address(patch):
+@plant_in_servers("founder-is-dialed", "moved-first-node-returns-empty", pattern=_SECOND_CLUSTER)
+def a_moved_first_node_is_dialed_at_its_first_address(patch):
     """A node without a leader returns to the address through which it joined, although that member has moved."""
     tick = JoinProtocol.tick
 
@@ -337,9 +339,9 @@ def a_restored_backup_ignores_the_original(patch):
     patch.setattr(restore_guard, "conflict_with", lambda own, original, phase, peers: None)
 
 
-@plant_in_servers(rules.KEEPS_RUNNING, "newcomer-lists-a-founder", finds=rules.KEEPS_RUNNING)
-def empty_newcomers_stop_a_founder(patch):
-    """A founder takes every node that dials it for one with data."""
+@plant_in_servers(rules.KEEPS_RUNNING, "newcomer-lists-a-first-node", finds=rules.KEEPS_RUNNING)
+def empty_newcomers_stop_a_first_node(patch):
+    """A first node takes every node that dials it for one with data."""
     dialed = topology.Topology.dialed_by_other_cluster
     patch.setattr(
         topology.Topology, "dialed_by_other_cluster", lambda own, caller: dialed(own, replace(caller, entries=1))
@@ -393,9 +395,9 @@ def a_wiped_voter_keeps_its_incarnation(patch):
     patch.setattr(data_directory, "new_identity", by_name)
 
 
-@plant_in_servers("no-second-cluster", "second-founder-is-reached", finds=rules.RIVAL_STOPS)
-def a_second_founder_never_stops(patch):
-    """A founder that has begun a second cluster goes on serving when a member of the first one dials it."""
+@plant_in_servers("no-second-cluster", "second-cluster-is-reached", finds=rules.RIVAL_STOPS)
+def a_second_cluster_never_stops(patch):
+    """A first node that has begun a second cluster goes on serving when a member of the first one dials it."""
     patch.setattr(topology.Topology, "_refuse", lambda topology, conflict: None)
 
 
@@ -405,9 +407,9 @@ def a_snapshot_ignores_its_peers_memory(patch):
     patch.setattr(OldCopyGuard, "_compare", lambda guard, node, memory: None)
 
 
-@plant_in_servers("no-second-cluster", "founder-with-existing-returns-empty", pattern="say that the cluster exists")
-def a_sole_founder_ignores_existing(patch):
-    """An empty node whose `cluster` names only itself founds a cluster, although its settings say that one exists."""
+@plant_in_servers("no-second-cluster", "first-node-with-existing-returns-empty", pattern="say that the cluster exists")
+def a_first_node_ignores_existing(patch):
+    """An empty node whose `cluster` names only itself creates a cluster, although its settings say that one exists."""
     _create_unasked(patch, lambda facts: len(facts.settings.cluster or ()) == 1 and facts.settings.cluster)
 
 

@@ -291,7 +291,7 @@ def test_a_new_epoch_of_the_group_that_has_the_dict_causes_a_scan(client, items,
         lambda _, key: channel.history_of(type("Split", (), {"_pool_for": lambda _: other}), key),
     )
     assert (index.counts(), index.counts(), seen) == ({1: 1}, {1: 1}, [1])
-    other.core.founding.objection(b"", 1)
+    other.core.unique_id.objection(b"", 1)
     assert (index.counts(), seen) == ({1: 1}, [1, 1])
 
 

@@ -411,7 +411,7 @@ def test_a_new_cluster_is_begun_after_a_while() -> None:
     assert network.leader() is not None
 
 
-def test_node_that_hears_of_a_cluster_founds_no_other() -> None:
+def test_node_that_hears_of_a_cluster_creates_no_other() -> None:
     """Such an empty node does not campaign, and votes only for candidates that have a log."""
     network = Network(unformed("n1", "n2", "n3"))
     network["n1"].raft.cluster_exists = True

@@ -35,5 +35,5 @@ def run(fleet, *words, timeout_s):
     code = codes[0] if codes else None
     log.note("operator", f"  exit code {code}: {' '.join(output.getvalue().split())[:300]}")
     if code:
-        fleet.forbid_founder(output.getvalue())
+        fleet.forbid_creation_as_told(output.getvalue())
     return code

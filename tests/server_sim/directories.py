@@ -14,7 +14,7 @@ class Directory:
     """What a data directory held when its node last ran. An ephemeral node's has no `path`.
 
     Attributes:
-        identity: The cluster id and the founding id, once it has both.
+        identity: The cluster id and the unique id, once it has both.
         last: The last entry that is known to be on its disk.
         kept: The last committed entry that is known to be there.
         end_index: No entry after this one can be there.
@@ -32,7 +32,7 @@ class Directory:
         is_backup: It was restored from a backup, and the operator's cluster is another one.
         is_template: It is a copy of the operator's restored backup from before the first start, so it records no start.
         backup_keys: The writes that such a backup must have.
-        is_foreign: Such a backup is of a cluster that was founded separately from the operator's.
+        is_foreign: Such a backup is of a cluster that was created separately from the operator's.
         rival: The excuse under which its node has begun to lead another cluster than the operator's.
         is_quarantined: Its state has diverged, so `raftkv recover` refuses it.
         has_refused: Its node has exited because it met another cluster, or newer members.
@@ -72,8 +72,8 @@ class Directory:
         self.configuration = node.configuration
         self.needs_flag = self.needs_flag and not node.is_marked
         self.has_grown |= len(self.configuration.members) > 1
-        if node.founding_id:
-            self.identity = node.cluster_id, node.founding_id
+        if node.unique_id:
+            self.identity = node.cluster_id, node.unique_id
 
 
 @dataclass(eq=False)

@@ -60,7 +60,7 @@ def roll_back(fleet, host):
 
 
 def recover_newest(fleet):
-    """Follow the manual: force a new cluster from the newest directory, or found one if none is left."""
+    """Follow the manual: force a new cluster from the newest directory, or create one if none is left."""
     members = _members(fleet)
     for host in fleet:
         fleet.kill(host)
@@ -76,7 +76,7 @@ def recover_newest(fleet):
     else:
         log.note("operator", "no data is left")
         _discard_others(fleet, None)
-        fleet.checker.begin_history((), excuses.NO_DATA, "a new cluster is founded")
+        fleet.checker.begin_history((), excuses.NO_DATA, "a new cluster is created")
         survivor = next(host for host in fleet if host.has_disk and not host.is_abandoned)
         survivor.settings = {"cluster": {survivor.name: survivor.peer}}
         fleet.start(survivor)
@@ -106,7 +106,7 @@ def recover(fleet, survivor):
         fleet.checker.begin_history(keys, excuses.LAGGING_SURVIVOR, f"{survivor.name} is recovered")
     words = "recover", "--data-dir", survivor.usable_path(), "--cluster-name", "raftkv"
     assert commands.run(fleet, *words, timeout_s=DEADLINE_S) == 0
-    directory.has_grown = ledger.has_grown = True  # it does not count as a founder
+    directory.has_grown = ledger.has_grown = True  # it does not count as an initial member
     directory.identity, directory.was_member, directory.incarnation = None, False, 0
     directory.last = directory.kept = NOTHING
     survivor.settings = survivor.settings or fleet.sole_settings(survivor)
@@ -123,7 +123,7 @@ def _start_empty(fleet, hosts, first):
     for host in hosts:
         if host is not first:
             cluster = host.settings.get("cluster", {})
-            if cluster.get(first.name) != first.peer or cluster != fleet.ledger.founders:
+            if cluster.get(first.name) != first.peer or cluster != fleet.ledger.initial_members:
                 host.settings = {"join": first.peer}
             fleet.start(host)
     fleet.wait(lambda: all(host.directory.kept.index for host in hosts), JOIN_S)

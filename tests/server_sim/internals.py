@@ -28,9 +28,9 @@ class OpenNode:
         return cls(server) if server._node else None
 
     @property
-    def founding_id(self):
+    def unique_id(self):
         """Empty until the node has applied the entry that sets it."""
-        return self._node.replica.machine.founding
+        return self._node.replica.machine.unique_id
 
     @property
     def stored_numbers(self):

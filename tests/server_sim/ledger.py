@@ -6,11 +6,11 @@ from tests.server_sim.internals import Position
 
 
 class Ledger:
-    """The record of one history. The operator begins another when it founds, recovers or takes back the cluster."""
+    """The record of one history. The operator begins another when it creates, recovers or takes back the cluster."""
 
     def __init__(self):
         self._numbers, self._histories = count(1), 0
-        self._founders = {}
+        self._initial_members = {}
         self.recovered = set()
         """The identities of the clusters from which `raftkv recover` has made this one."""
         self.begin()
@@ -45,12 +45,12 @@ class Ledger:
         self.committed = host.node.committed
         self.keys = dict.fromkeys(self.keys, self.committed)
         self.has_grown |= len(self.configuration.members) > 1
-        self._founders.setdefault(self.identity[1], host.process.settings.get("cluster"))
+        self._initial_members.setdefault(self.identity[1], host.process.settings.get("cluster"))
 
     @property
-    def founders(self):
-        """The setting `cluster` with which the cluster was founded."""
-        return self._founders[self.identity[1]]
+    def initial_members(self):
+        """The setting `cluster` with which the cluster was created."""
+        return self._initial_members[self.identity[1]]
 
     def agrees_with(self, node):
         """Return whether the committed entries of `node` and those of the ledger can be of one log."""
@@ -86,7 +86,7 @@ class Ledger:
         return [key for key in list(self.keys)[:number] if key not in keys] if history == self._histories else None
 
     def is_ours(self, directory):
-        """Return whether `directory` has data of this cluster. A new member may not have applied the founding id yet."""
+        """Return whether `directory` has data of this cluster. A new member may not have applied the unique id yet."""
         if self.identity is None:
             return False
         if directory.identity:

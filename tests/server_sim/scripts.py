@@ -10,8 +10,8 @@ of a killed node, or, in odd seeds, a cluster that starts over from a restore or
 
 The steps cover:
 
-- members: one to three founders; `raftkv bootstrap` run again; voters and standbys; the membership commands; members that
-  stay down for long or never return; many dead standbys; a return to an earlier name.
+- members: one to three initial members; `raftkv bootstrap` run again; voters and standbys; the membership commands;
+  members that stay down for long or never return; many dead standbys; a return to an earlier name.
 - `voters`, in every fourth even seed: the same moves, and deployments that replace each node by one with a new name.
 - processes: stops and kills, also during a start; a supervisor that restarts whatever exits.
 - data: wiped directories and unmounted volumes; copies and snapshots that are put back; `raftkv recover`; a restore of the
@@ -57,7 +57,7 @@ class _Simulated(Script):
 
     def __init__(self, rng):
         super().__init__(rng)
-        self._founders = list(self._used)
+        self._initial_members = list(self._used)
         self._network = rng.choice(("loopback", "loopback", "lan", "lan", "names"))
         if self._network != "loopback":
             self._stops = self._mix("close", "kill", "vanish")
@@ -67,7 +67,14 @@ class _Simulated(Script):
         """Return the weight of each kind of move."""
         common = self._grow, self._shrink, self._restart, self._lose_data, self._rebuild, self._command, self._visit
         rare = self._abandon, self._leave_dead, self._collect_standbys, self._return_under_old_name
-        own = self._revert, self._bare_majority, self._unmount, self._lose_founders, self._recover, self._interrupt
+        own = (
+            self._revert,
+            self._bare_majority,
+            self._unmount,
+            self._lose_initial_members,
+            self._recover,
+            self._interrupt,
+        )
         moves = dict.fromkeys(common, 2) | dict.fromkeys(rare, 1) | dict.fromkeys(own, 3) | {self._rollback: 2}
         return moves | dict.fromkeys([self._move, self._move_back] * (self._network != "loopback"), 2)
 
@@ -146,24 +153,28 @@ class _Simulated(Script):
             yield from self._start_again(host)
 
     def _unmount(self):
-        hosts = self._rng.choice((self._some(), self._founders, self._used))
+        hosts = self._rng.choice((self._some(), self._initial_members, self._used))
         yield from [*self._care(), *self._stop(hosts), f"unmount {' '.join(hosts)}", *self._starts(hosts), "settle"]
         yield from self._maybe(0.2, f"member replace {hosts[0]}") or self._maybe(0.5, "bootstrap")
         mounted = self._rng.sample(hosts, self._rng.randint(1, len(hosts)))
         yield from [f"mount {' '.join(mounted)}", *self._starts(mounted), "settle"]
 
-    def _lose_founders(self):
+    def _lose_initial_members(self):
         """All initial members lose their data, while the later ones run or are down for a moment."""
-        rng, founders = self._rng, self._founders
-        yield from self._grow() if self._used == founders else []
-        later = self._used[len(founders) :]
+        rng, initial_members = self._rng, self._initial_members
+        yield from self._grow() if self._used == initial_members else []
+        later = self._used[len(initial_members) :]
         yield from [*self._care(), *self._maybe(0.3, *self._stop(later))] if later else []
-        yield from [*self._stop(founders), f"wipe {' '.join(founders)}", *self._settings_of_founders()]
-        yield from [*self._maybe(0.3, *self._pause()), *self._starts(founders), "settle"]
+        yield from [
+            *self._stop(initial_members),
+            f"wipe {' '.join(initial_members)}",
+            *self._settings_of_initial_members(),
+        ]
+        yield from [*self._maybe(0.3, *self._pause()), *self._starts(initial_members), "settle"]
         yield from self._maybe(0.3, *self._stop([host := rng.choice(self._used)]), f"start {host}")
         yield from self._starts(later)
 
-    def _settings_of_founders(self):
+    def _settings_of_initial_members(self):
         return []
 
     def _bare_majority(self):
@@ -202,7 +213,7 @@ class _Simulated(Script):
 
         If some are down, they return without their volumes. Otherwise all that still have their data stop for a while.
         """
-        weights, moves = self._moves(), (self._bare_majority, self._lose_founders, self._lose_data, self._revert)
+        weights, moves = self._moves(), (self._bare_majority, self._lose_initial_members, self._lose_data, self._revert)
         steps = list(self._rng.choices(moves, [weights[move] for move in moves])[0]())
         spared, stopped = _spared_and_stopped(self._used, steps)
         yield from [*steps, "pause 1"]
@@ -245,8 +256,8 @@ class _Recommended(_Simulated):
 
     def __init__(self, rng):
         super().__init__(rng)
-        self._founders = list(HOSTS[: rng.choice((1, 3, 3))])
-        self._used, self._joins = list(self._founders), self._mix("join", "join", "standby")
+        self._initial_members = list(HOSTS[: rng.choice((1, 3, 3))])
+        self._used, self._joins = list(self._initial_members), self._mix("join", "join", "standby")
 
     def _setup(self):
         return ["recommended", *(f"install {host}" for host in HOSTS), *self._clients_and_supervisor()]
@@ -255,11 +266,11 @@ class _Recommended(_Simulated):
         return [*self._maybe(0.3, f"trust {self._one()}"), *super()._revert()]
 
     def _sequels(self):
-        return super()._sequels() | {self._install_again: 0.3 * (len(self._founders) > 1)}
+        return super()._sequels() | {self._install_again: 0.3 * (len(self._initial_members) > 1)}
 
     def _install_again(self):
         """The install script runs again while empty nodes wait, because the one with the data is down or cut off."""
-        holder, *others = self._rng.sample(self._founders, len(self._founders))
+        holder, *others = self._rng.sample(self._initial_members, len(self._initial_members))
         is_cut_off = self._network != "loopback" and self._rng.random() < 0.7
         yield from ["repair", *([f"partition {holder} {' '.join(HOSTS)}"] if is_cut_off else self._stop([holder]))]
         yield from [f"unmount {' '.join(others)}", *self._starts(others), "pause 3", "bootstrap"]
@@ -306,13 +317,18 @@ class _Reckless(_Simulated):
         return moves | {
             self._restore: 6,
             self._night: 6,
-            self._lose_founders: 5,
+            self._lose_initial_members: 5,
             self._restore_twice: 2,
             self._restore_elsewhere: 2,
         }
 
     def _sequels(self):
-        copies = self._copy_in_any_state, self._copy_misses_a_voter, self._trust_twice, self._founders_copy_returns
+        copies = (
+            self._copy_in_any_state,
+            self._copy_misses_a_voter,
+            self._trust_twice,
+            self._copy_of_a_first_node_returns,
+        )
         return {self._second_fault: 0.3, self._start_over: 0.25} | dict.fromkeys(copies, 0.1)
 
     def _faults(self):
@@ -326,7 +342,7 @@ class _Reckless(_Simulated):
         yield from self._maybe(0.1, "tune leader_moves_after_ms 1000", f"tune leader_priority 20 {rng.choice(HOSTS)}")
 
     def _opening(self):
-        """The cluster may have been restored or recovered, or both, which leaves other files than a founding."""
+        """The cluster may have been restored or recovered, or both, which leaves other files than a new cluster has."""
         rng = self._rng
         if rng.random() < 0.2:
             yield from [self._backup(), "write", f"{rng.choice(('rollback', 'restore'))} n1 {self._backups[-1]}"]
@@ -335,11 +351,11 @@ class _Reckless(_Simulated):
             yield from ["recover", self._copy("n1")]
 
     def _settings_of_empty(self, host):
-        return [self._rng.choice((f"join {host}", f"render {host}", f"render {' '.join(self._founders)}"))]
+        return [self._rng.choice((f"join {host}", f"render {host}", f"render {' '.join(self._initial_members)}"))]
 
-    def _settings_of_founders(self):
-        founders = " ".join(self._founders)
-        return self._maybe(0.8, f"render {founders}") + self._maybe(0.15, f"existing {founders}")
+    def _settings_of_initial_members(self):
+        initial_members = " ".join(self._initial_members)
+        return self._maybe(0.8, f"render {initial_members}") + self._maybe(0.15, f"existing {initial_members}")
 
     def _revert_several(self):
         """Several nodes are copied at about the same time, and put back later."""
@@ -371,8 +387,8 @@ class _Reckless(_Simulated):
         yield from [f"revert {host} {self._copies[-1][1]} snapshot", "pause 0.2", self._copy(host), f"trust {host}"]
         yield from ["repair", f"revert {host} {self._copies[-1][1]} snapshot", "pause 1"]
 
-    def _founders_copy_returns(self):
-        """The cluster shrinks to one voter, which is copied. After a growth, the copy returns with founding settings."""
+    def _copy_of_a_first_node_returns(self):
+        """The cluster shrinks to one voter, which is copied. After a growth, the copy returns with its first settings."""
         yield "repair"
         for host in self._used[1:]:
             yield from [f"member remove {host}", f"wipe {host}", "settle"]
@@ -424,7 +440,7 @@ class _Reckless(_Simulated):
     def _start_over(self):
         """The cluster begins again from one node, which serves alone and is copied. It grows, and then fails once more.
 
-        A restore and `recover` leave other files than a founding, so other code guards such a cluster.
+        A restore and `recover` leave other files than a new cluster has, so other code guards such a cluster.
         """
         rng, others = self._rng, self._used[1:]
         yield self._backup()

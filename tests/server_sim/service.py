@@ -7,7 +7,7 @@ interrupted too. The moves follow; a seed draws them unless they are given. Any 
 
 from itertools import count
 
-from raftkv_cli.commands.init_files import UNFOUNDED_FILE
+from raftkv_cli.commands.init_files import BOOTSTRAP_GUARD_FILE
 from tests.automation import rules
 from tests.server_sim import commands, log
 from tests.server_sim.fleet import DEADLINE_S
@@ -35,7 +35,7 @@ class Service:
     def __init__(self, fleet):
         self._fleet, self._rng, self._operator, self._numbers = fleet, fleet.rng, Operator(fleet), count(1)
         self._marker, self._config, self._secret = (
-            fleet.root / one for one in (UNFOUNDED_FILE, "operator.toml", "key")
+            fleet.root / one for one in (BOOTSTRAP_GUARD_FILE, "operator.toml", "key")
         )
         self._marker.touch()
         self._config.touch()

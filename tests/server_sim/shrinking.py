@@ -5,7 +5,7 @@ from contextlib import closing
 MAX_RUNS = 150
 SEEDS_PER_SCRIPT = 2
 """Dropping a step changes all later delays, so a race may need another seed to appear again."""
-_SETUP = ("recommended", "network", "install", "found")
+_SETUP = ("recommended", "network", "install", "create")
 
 
 def shrink(runner, failure):

@@ -16,7 +16,7 @@ from tests.server_sim.scenarios import KNOWN_FAULTS, SCENARIOS
 from tests.server_sim.scripts import draw_script
 from tests.server_sim.steps import Operator
 
-THREE = "network names; install n1; install n2; install n3 embedded ephemeral; load busy; found n1 n2 n3"
+THREE = "network names; install n1; install n2; install n3 embedded ephemeral; load busy; create n1 n2 n3"
 LOCAL_READS = "tests.mutants.server_sim:a_restarted_node_reads_its_old_state"
 
 
@@ -35,15 +35,17 @@ def test_a_cluster_survives_a_vanished_machine():
     assert {line.split()[1] for line in log_of(done)} == {"n1", "n2", "n3", "operator", "client"}
 
 
-@pytest.mark.parametrize("scenario", ["vanished-founder-still-seems-connected", "moved-founder-returns-empty"])
-def test_a_wiped_founder_is_found(scenario):
+@pytest.mark.parametrize(
+    "scenario", ["vanished-initial-member-still-seems-connected", "moved-first-node-returns-empty"]
+)
+def test_a_wiped_initial_member_is_found(scenario):
     done = simulate("--script", scenario, "--seeds", 6)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "6 seeds were checked to their end without an excuse" in done.stdout
 
 
-def test_a_repair_waits_for_a_node_that_several_founders_refuse():
-    script = "network lan; install n1; install n2; install n3; install n4; found n1 n2 n3; start n4; repair"
+def test_a_repair_waits_for_a_node_that_several_initial_members_refuse():
+    script = "network lan; install n1; install n2; install n3; install n4; create n1 n2 n3; start n4; repair"
     done = simulate("--script", script, "--verbose")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "voters=['n1', 'n2', 'n3', 'n4']" in done.stdout
@@ -141,7 +143,7 @@ def test_the_script_of_a_known_fault_keeps_the_rules(name):
 @pytest.mark.xfail(raises=KnownFault, reason="see False alarms in docs/internals/testing.md")
 def test_the_operator_mounts_no_volume_over_the_last_copy_of_a_write():
     script = (
-        "network lan; install n1; install n2; install n3; recommended; found n1 n2 n3; unmount n2; start n2; settle; "
+        "network lan; install n1; install n2; install n3; recommended; create n1 n2 n3; unmount n2; start n2; settle; "
         "write; pause 0.2; kill n1 n2 n3; wipe n1 n3"
     )
     by_the_manual, done = (
@@ -210,14 +212,14 @@ def read_the_real_clock(patch):
 @pytest.mark.long
 @pytest.mark.parametrize(("leak", "name"), [(open_a_real_socket, "socket.__new__"), (read_the_real_clock, "now")])
 def test_a_leak_fails_the_run(leak, name):
-    done = simulate("--script", "install n1; found n1", "--twice", "--mutant", f"{__name__}:{leak.__name__}")
+    done = simulate("--script", "install n1; create n1", "--twice", "--mutant", f"{__name__}:{leak.__name__}")
     assert done.returncode == 1
     assert re.search(rf"^seed 1: error: .*{name}.* is not simulated", done.stdout), done.stdout + done.stderr
 
 
 @pytest.mark.long
 def test_an_excused_case_is_counted():
-    done = simulate("--script", "second-founder-is-reached")
+    done = simulate("--script", "second-cluster-is-reached")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "excused in 1 seeds, first 1: settings-and-directory-were-both-replaced" in done.stdout
     assert "0 seeds were checked to their end without an excuse" in done.stdout
@@ -225,29 +227,29 @@ def test_an_excused_case_is_counted():
 
 @pytest.mark.long
 def test_nothing_is_excused_after_recommended_steps():
-    done = simulate("--script", f"recommended; {SCENARIOS['second-founder-is-reached']}")
+    done = simulate("--script", f"recommended; {SCENARIOS['second-cluster-is-reached']}")
     assert done.stdout.startswith("seed 1: recommended-steps-lose-nothing"), done.stdout + done.stderr
 
 
 @pytest.mark.long
 def test_a_write_leaves_the_ledger_under_an_excuse():
-    script = "install n1; install n2; found n1; standby n2; start n2; repair; kill n2; write; wipe n1; repair"
+    script = "install n1; install n2; create n1; standby n2; start n2; repair; kill n2; write; wipe n1; repair"
     assert "excused in 1 seeds, first 1: survivor-lacks-writes" in simulate("--script", script).stdout
 
 
 @pytest.mark.long
 def test_the_digests_show_a_patch_that_changes_a_wait(tmp_path):
-    path, line = "raftkv/server/startup/founding.py", "_MARGIN_SECONDS: Final = 0.05\n"
+    path, line = "raftkv/server/startup/creation.py", "_MARGIN_SECONDS: Final = 0.05\n"
     source = (ROOT / path).read_text().splitlines(keepends=True)
 
     def digests(new_line):
         changed = [new_line if one == line else one for one in source]
         (tmp_path / "diff").write_text("".join(difflib.unified_diff(source, changed, f"a/{path}", f"b/{path}")))
-        done = simulate("--script", "install n1; found n1", "--digests", "--patch", tmp_path / "diff")
+        done = simulate("--script", "install n1; create n1", "--digests", "--patch", tmp_path / "diff")
         return re.findall(r"^digest of .*", done.stdout, re.MULTILINE)
 
     (commented,), (slower,) = digests(f"{line[:-1]}  # a comment\n"), digests(line.replace("0.05", "0.5"))
-    assert commented in simulate("--script", "install n1; found n1", "--digests").stdout
+    assert commented in simulate("--script", "install n1; create n1", "--digests").stdout
     assert commented != slower
 
 

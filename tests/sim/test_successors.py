@@ -1,4 +1,4 @@
-"""A cluster that is founded again, or restored from a backup, runs on the same machines as the first one."""
+"""A cluster that is created again, or restored from a backup, runs on the same machines as the first one."""
 
 import pytest
 from msgspec.structs import replace
@@ -13,16 +13,16 @@ _SHORT = replace(
     swarm_with(Rates(kill=400), tuning=COMPACTING, fault_phase_ms=500),
     load=replace(SWARM.load, clients=2, think_us=(10_000, 80_000)),
 )
-REFOUNDING = replace(_SHORT, successor="refounding")
+RECREATION = replace(_SHORT, successor="refounding")
 RESTORE = replace(_SHORT, successor="restore")
 
 
 @pytest.mark.long
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 11))
-def test_a_refounded_cluster_stays_apart_from_the_first(seed: int) -> None:
+def test_a_recreated_cluster_stays_apart_from_the_first(seed: int) -> None:
     """Their nodes meet and refuse each other, and the states equal the models of their own logs."""
-    counts = run_seed(seed, Run(swarm=REFOUNDING)).counts
+    counts = run_seed(seed, Run(swarm=RECREATION)).counts
     assert counts["refounded"] == 1
     assert counts["handshake refused"] > 0
 

@@ -149,7 +149,7 @@ class PlanFiles:
         self.problem = ""
         """Why the plan cannot be saved."""
         self.earlier: list[SavedPlan] = []
-        prefix = _name_prefix(provenance.cluster.founding or provenance.cluster.id, group, provenance.request)
+        prefix = _name_prefix(provenance.cluster.unique_id or provenance.cluster.id, group, provenance.request)
         prefix_in_0_5 = _name_prefix(admin.servers.rpartition("@")[2], group, provenance.request)
         try:
             descriptor, name = tempfile.mkstemp(prefix=prefix)

@@ -58,7 +58,7 @@ def findings_of(survey: Survey, choice: Choice, group: str) -> Findings:
         outcome += " Former members that --join does not lead to count as lost, so make sure that they are off."
     if survey.holders:
         outcome += " The nodes keep their present data in a subdirectory set-aside-N."
-    code = (choice.holding.founding or choice.holding.first_cluster_id).hex()[:4]
+    code = (choice.holding.unique_id or choice.holding.first_cluster_id).hex()[:4]
     return Findings(found, choice.first, choice.uses_backup, outcome, code, group)
 
 

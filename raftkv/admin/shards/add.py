@@ -64,8 +64,8 @@ class Addition:
         """Return whether the nodes are those of `group`, and a split has created it."""
         if group.status is None or (shards := group.status.shards) is None or group.name == HOME:
             return False
-        founders = shards.split.nodes if shards.split and shards.split.child == group.name else []
-        return {*self._names} in ({*founders}, {*group.status.voters}) and {*self._names} <= {*group.nodes}
+        initial_members = shards.split.nodes if shards.split and shards.split.child == group.name else []
+        return {*self._names} in ({*initial_members}, {*group.status.voters}) and {*self._names} <= {*group.nodes}
 
     def _members_in(self, group: FoundGroup) -> list[NodeStatus]:
         """Return the named nodes that `group` lists, except those that its last split has taken."""

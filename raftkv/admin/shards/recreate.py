@@ -24,10 +24,10 @@ from raftkv.backup.full.unpack import Target, restore
 from raftkv.backup.stores.location import locate
 from raftkv.kv.acl.users import SUMMARY, USERS
 from raftkv.kv.cluster_settings import SETTINGS_ROW
-from raftkv.kv.founding import FOUNDING_BYTES
 from raftkv.kv.notifications.flags import FLAGS_ROW
-from raftkv.kv.rows.encoding import FOUNDING_ROW, OFFSETS_ROW, ORDERED, STATE_ROW
+from raftkv.kv.rows.encoding import OFFSETS_ROW, ORDERED, STATE_ROW, UNIQUE_ID_ROW
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, encode_state
+from raftkv.kv.unique_id import UNIQUE_ID_BYTES
 from raftkv.server.startup.data_directory import WAL_SETTINGS
 from raftkv.support.slots import HOME
 
@@ -48,10 +48,10 @@ def recreate_group(name: str, survivor: FoundGroup, admin: Admin, target: Target
     )
     others = sorted((one for one in (*known.state.groups, known.record) if one.name != name), key=lambda one: one.name)
     state = ShardState(known.state.family, name, splits=known.state.splits, groups=tuple(others))
-    founding = (name == HOME and state.family) or secrets.token_bytes(FOUNDING_BYTES)
-    rows |= {SHARDS_ROW: encode_state(state) or b"", FOUNDING_ROW: founding}
+    unique_id = (name == HOME and state.family) or secrets.token_bytes(UNIQUE_ID_BYTES)
+    rows |= {SHARDS_ROW: encode_state(state) or b"", UNIQUE_ID_ROW: unique_id}
     # The group gets a new cluster id, so that it is never taken for a copy of the survivor.
-    source = replace(source, first_cluster_id=secrets.token_hex(16), founding=founding.hex(), incarnations=())
+    source = replace(source, first_cluster_id=secrets.token_hex(16), unique_id=unique_id.hex(), incarnations=())
     page = msgspec.msgpack.encode([part for row in sorted(rows.items()) for part in row])
     with tempfile.TemporaryDirectory() as directory:
         location = locate(str(Path(directory, "empty")), what="the temporary directory")

@@ -169,8 +169,8 @@ class Catalog:
         return self.logs[name]
 
     def log_of(self, source: Source) -> Log:
-        """Return the log to which a backup belongs. A cluster's first backup may precede its founding id."""
-        for log in () if source.founding else sorted(self.logs.values(), key=lambda log: log.name == log_name(source)):
+        """Return the log to which a backup belongs. A cluster's first backup may precede its unique id."""
+        for log in () if source.unique_id else sorted(self.logs.values(), key=lambda log: log.name == log_name(source)):
             known = log.source
             if known and known.cluster_id == source.cluster_id and known.origin.is_tied_to(source.origin):
                 return log
@@ -334,7 +334,7 @@ def _has_superseded(heir: Log, log: Log) -> bool:
 
 def _is_later(other: Source, own: Source) -> bool:
     """Return whether `other` is a later run of the cluster `own`, whose log retention may have deleted and forgotten."""
-    is_related = other.first_cluster_id == own.first_cluster_id and own.founding in ("", other.founding)
+    is_related = other.first_cluster_id == own.first_cluster_id and own.unique_id in ("", other.unique_id)
     return is_related and other.cluster_id != own.cluster_id and other.epoch >= own.epoch and other.index > own.index
 
 
@@ -348,7 +348,7 @@ def _way_out(ends: list[Log]) -> str:
         advice = (
             "Delete the logs of the other cluster with `raftkv backup prune --log`. To restore a group, choose its log"
         )
-        if unknown := next((log for log in ends if not (log.source and log.source.founding)), None):
+        if unknown := next((log for log in ends if not (log.source and log.source.unique_id)), None):
             return f"Or {unknown.name} is a group of the same cluster, which only its next full backup shows. {advice}"
         return advice
     return (
@@ -361,11 +361,11 @@ def _way_out(ends: list[Log]) -> str:
 def are_groups(logs: list[Log]) -> bool:
     """Return whether `logs` are different groups of one sharded cluster.
 
-    The family is the home group's founding id, which its manifests have even before it is sharded. Groups that were
+    The family is the home group's unique id, which its manifests have even before it is sharded. Groups that were
     restored as a new cluster have no family until they resume.
     """
     sources = [log.source for log in logs if log.source]
     families = {source.shards.family for source in sources if source.shards} - {""}
     if len(sources) < len(logs) or len({log.group for log in logs}) < len(logs) or len(families) > 1:
         return False
-    return all(source.shards or source.founding in families for source in sources)
+    return all(source.shards or source.unique_id in families for source in sources)

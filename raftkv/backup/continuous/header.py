@@ -69,8 +69,8 @@ class Header(Struct, frozen=True):
 
 
 def log_name(source: Source) -> str:
-    """Return the directory of the log of `source`. A restored, recovered or newly founded cluster has another."""
-    return f"{source.cluster_name}-log-{source.cluster_id[:8]}-{source.founding[:8]:0<8}"
+    """Return the directory of the log of `source`. A restored, recovered or newly created cluster has another."""
+    return f"{source.cluster_name}-log-{source.cluster_id[:8]}-{source.unique_id[:8]:0<8}"
 
 
 def encode_header(header: Header) -> bytes:

@@ -2,8 +2,8 @@
 
 ::
 
-    CLUSTER-log-ID-FOUNDING/header
-    CLUSTER-log-ID-FOUNDING/PERIOD/CLOCK-AFTER-LAST-ID-PARENT
+    CLUSTER-log-ID-UNIQUE/header
+    CLUSTER-log-ID-UNIQUE/PERIOD/CLOCK-AFTER-LAST-ID-PARENT
 """
 
 from collections.abc import Iterable, Iterator

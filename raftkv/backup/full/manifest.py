@@ -15,7 +15,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from raftkv import __version__
 from raftkv.codec.origin import MAX_INCARNATIONS, Origin, origin_of
 from raftkv.errors import BackupError
-from raftkv.kv.rows.encoding import FOUNDING_ROW
+from raftkv.kv.rows.encoding import UNIQUE_ID_ROW
 from raftkv.kv.rows.store import Rows
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.state_machine import read_position
@@ -74,7 +74,7 @@ class Source(Struct, frozen=True, kw_only=True):
         created_ms: the node's wall clock, in Unix milliseconds.
         digest: the running digest of the state at `index`.
         estimated_rows: the store's estimate, for showing progress.
-        founding: the founding id, if the state has one.
+        unique_id: the unique id, if the state has one.
         incarnations: those of the members. Releases before 0.3.0 record neither of the two.
         shards: set if the cluster is sharded. The backup then holds only one group.
         clock_ms: the log's clock at `index`, which places the backup among the log segments of a continuous backup.
@@ -95,7 +95,7 @@ class Source(Struct, frozen=True, kw_only=True):
     machine_version: _Natural
     digest: _Hex16
     estimated_rows: _Natural = 0
-    founding: Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = ""
+    unique_id: Annotated[str, Meta(pattern=r"\A([0-9a-f]{32})?\Z")] = msgspec.field(default="", name="founding")
     incarnations: Annotated[tuple[Incarnation, ...], Meta(max_length=MAX_INCARNATIONS)] = ()
     shards: GroupMap | None = None
     clock_ms: _Natural | UnsetType = UNSET
@@ -104,14 +104,14 @@ class Source(Struct, frozen=True, kw_only=True):
     has_passphrase: bool | UnsetType = UNSET
 
     def is_other_epoch_of(self, other: Source) -> bool:
-        """Return whether a recovery or a restore lies between the two, so that both descend from one founding."""
+        """Return whether a recovery or a restore lies between the two, so that both descend from one cluster."""
         is_related = self.first_cluster_id == other.first_cluster_id and self.origin.is_tied_to(other.origin)
         return is_related and self.cluster_id != other.cluster_id
 
     @property
     def origin(self) -> Origin:
-        """Which founding of the cluster the state comes from."""
-        return Origin(bytes.fromhex(self.founding), self.incarnations)
+        """Which cluster the state comes from, among those with the same settings."""
+        return Origin(bytes.fromhex(self.unique_id), self.incarnations)
 
     @property
     def created(self) -> datetime:
@@ -123,13 +123,13 @@ def state_facts(rows: Rows) -> dict[str, Any]:
     """Return the fields of a `Source` that the state `rows` determines."""
     position = read_position(rows)
     members = Configuration() if position.configuration is None else decode_configuration(position.configuration)
-    origin = origin_of(rows.get(FOUNDING_ROW) or b"", members)
+    origin = origin_of(rows.get(UNIQUE_ID_ROW) or b"", members)
     return {
         "index": position.index,
         "term": position.term,
         "machine_version": position.version,
         "digest": position.digest.hex(),
-        "founding": origin.founding.hex(),
+        "unique_id": origin.unique_id.hex(),
         "incarnations": origin.incarnations,
         "shards": group_map_of(rows),
         "begun_ms": members.begun_ms or UNSET,

@@ -5,8 +5,8 @@ Invariants:
 - Old backups are deleted only after a newer one has been read back and verified, and only if they are older than it.
   So a good backup always remains, even if two nodes believe that they lead, or a clock is wrong.
 - A complete backup is deleted only if both its name and its manifest say that this cluster made it on
-  its schedule. The manifest must also tie it to this founding, because a cluster that was founded again has the same
-  id. An incomplete one has no manifest; it must have such a name, and hold nothing but a data file.
+  its schedule. The manifest must also tie it to this very cluster, because a cluster that was created again has the
+  same id. An incomplete one has no manifest; it must have such a name, and hold nothing but a data file.
 - An earlier epoch's backups are deleted only `SUPERSEDED_GRACE_MS` after this one began, and only if it has made none
   since. If it has a log, they are left to `raftkv.backup.continuous.retention`.
 - No plain backup is added while the newest one with this cluster's name is encrypted.
@@ -181,7 +181,7 @@ class BackupSet:
             return name not in self._unreadable and location.names() in ([], [DATA_FILE])
 
     def unrelated(self) -> list[str]:
-        """Return the names of the backups that `prune` keeps only because nothing ties them to this founding."""
+        """Return the names of the backups that `prune` keeps only because nothing ties them to this very cluster."""
         return [name for name in self._names() if (found := self._scheduled(name)) and not self._is_tied(found)]
 
     def unreadable(self) -> list[str]:

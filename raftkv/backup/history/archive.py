@@ -2,8 +2,9 @@
 
 Invariants:
 
-- All spans belong to one log. The file `origin` names the node, its epoch, the founding and the generation of the state.
-  Everything is deleted when one of them changes, except for a new generation of a founding that is known to be the same.
+- All spans belong to one log. The file `origin` names the node, its epoch, the unique id and the generation of the
+  state. Everything is deleted when one of them changes, except for a new generation of a cluster that is known to be
+  the same.
 - Nothing else depends on these files, so they may be deleted at any time, and an error here never stops the node.
 - The limit in bytes does not count the oldest checkpoint. Otherwise deleting a large state would delete its history.
 - The history gives way to the disk, but not to the quota: a mistake that fills the quota must not erase its history.
@@ -42,16 +43,16 @@ _NO_DIGEST: Final = bytes(16)
 
 
 class Origin(Struct, frozen=True, array_like=True):
-    """Where entries come from. `founding` is empty until the cluster has one."""
+    """Where entries come from. `unique_id` is empty until the cluster has one."""
 
     owner: str
-    founding: bytes
+    unique_id: bytes
     generation: str
 
     def continues(self, earlier: Origin) -> bool:
         """Return whether the entries belong to the same log as those of `earlier`."""
-        if self.founding and earlier.founding:
-            return (self.owner, self.founding) == (earlier.owner, earlier.founding)
+        if self.unique_id and earlier.unique_id:
+            return (self.owner, self.unique_id) == (earlier.owner, earlier.unique_id)
         return (self.owner, self.generation) == (earlier.owner, earlier.generation)
 
 
@@ -137,8 +138,8 @@ class Archive:
                 self._load()
         if self._origin is None or not origin.continues(self._origin):
             self.clear(self._resume_ms)
-        elif not origin.founding:  # after a crash, the state may be from before the entry that stored it
-            origin = msgspec.structs.replace(origin, founding=self._origin.founding)
+        elif not origin.unique_id:  # after a crash, the state may be from before the entry that stored it
+            origin = msgspec.structs.replace(origin, unique_id=self._origin.unique_id)
         before, self._origin = self._origin, origin
         if self.spans and origin != before:
             self._store_origin()

@@ -175,7 +175,7 @@ class Keeper:
                 return
             self._waiting.append(None)  # the store needs the space to reopen, and its tables unshared to be dropped
         elif self._purging is None and sum(one.size_bytes for one in [*self._waiting] if one) < _MAX_WAITING_BYTES:
-            origin = Origin(self._context.owner, machine.founding, self._state.generation)
+            origin = Origin(self._context.owner, machine.unique_id, self._state.generation)
             records = self._records if machine is self._machine else []
             size = max(self._record_bytes, _UPDATE_BYTES)
             self._waiting.append(Update(origin, records, machine.position, self._now_ms(), space.needed_bytes, size))

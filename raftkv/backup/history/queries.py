@@ -35,7 +35,7 @@ from raftkv.backup.history.spans import Span
 from raftkv.codec.origin import origin_of
 from raftkv.errors import InvalidRequest, RaftkvError, Unavailable
 from raftkv.kv.replies import CommandError
-from raftkv.kv.rows.encoding import FOUNDING_ROW, HASH
+from raftkv.kv.rows.encoding import HASH, UNIQUE_ID_ROW
 from raftkv.kv.rows.store import View
 from raftkv.kv.shards.state import SHARDS_ROW, decode_state
 from raftkv.kv.state.keyspace import Keyspace
@@ -209,7 +209,7 @@ def _backup(past: Past, present: Present) -> Iterator[Data]:
     position = read_position(past.store)
     if position.configuration is None:
         raise InvalidRequest(f"the cluster had not formed at position {past.place}")
-    origin = origin_of(past.store.get(FOUNDING_ROW) or b"", decode_configuration(position.configuration))
+    origin = origin_of(past.store.get(UNIQUE_ID_ROW) or b"", decode_configuration(position.configuration))
     source = msgspec.structs.replace(
         present.source,
         created_ms=max(past.clock_ms + present.offset_ms, 0),
@@ -217,7 +217,7 @@ def _backup(past: Past, present: Present) -> Iterator[Data]:
         term=position.term,
         machine_version=position.version,
         digest=position.digest.hex(),
-        founding=origin.founding.hex(),
+        unique_id=origin.unique_id.hex(),
         incarnations=origin.incarnations,
         shards=group_map_of(past.store),
     )

@@ -33,7 +33,7 @@ from raftkv.support.slots import HOME, SLOTS
 
 def map_of(source: Source) -> GroupMap:
     """Return the slot map of a state. An unsharded cluster is a home group with all slots."""
-    return source.shards or GroupMap(HOME, source.founding, {HOME: (0, SLOTS - 1)})
+    return source.shards or GroupMap(HOME, source.unique_id, {HOME: (0, SLOTS - 1)})
 
 
 def with_slots(found: GroupMap, slots: range) -> GroupMap:

@@ -7,7 +7,7 @@ Invariants:
 - How far a log reaches is read from the location, and never taken from the node. So its uncommitted entries hide nothing.
 - That is recorded once, in the header. Later growth is a fork, whatever any clock says.
 - Clocks can only withhold an adoption: a log with a write after the command stays an end.
-- What a restore has recorded of a log stands. A cluster of another founding is never adopted.
+- What a restore has recorded of a log stands. A separately created cluster is never adopted.
 """
 
 from msgspec.structs import replace

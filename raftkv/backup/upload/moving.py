@@ -92,4 +92,4 @@ def _is_kin(log: Log, own: Source) -> bool:
 
 
 def _family(source: Source) -> str:
-    return source.shards.family if source.shards else source.founding
+    return source.shards.family if source.shards else source.unique_id

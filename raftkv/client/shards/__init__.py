@@ -1,7 +1,7 @@
 """How the clients follow the slot map of a sharded cluster. All of it is sans-I/O.
 
-A client has one `ClientProtocol` for each group, so leaders, foundings and read positions are per group. A pool slot has one
-branch, with its own connection and session, for each other group that its calls have needed::
+A client has one `ClientProtocol` for each group, so leaders, unique ids and read positions are per group. A pool slot
+has one branch, with its own connection and session, for each other group that its calls have needed::
 
     keys.py        the slots of a command
     branches.py    runs a flow on the connection to another group

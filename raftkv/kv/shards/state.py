@@ -80,7 +80,7 @@ class ShardState(Struct, frozen=True, array_like=True, dict=True):
     """The contents of `SHARDS_ROW`.
 
     Attributes:
-        family: the home group's founding id, which all groups of a cluster share. Empty after a restore as a new
+        family: the home group's unique id, which all groups of a cluster share. Empty after a restore as a new
             cluster, until it resumes.
         group: this group's name: `HOME`, or the random id of the split that created it.
         splits: the completed splits that this group knows, sorted. They include all in which it took part.

@@ -32,11 +32,11 @@ REPLACED: Final = "was replaced by a restored or recovered copy, so the nodes of
 
 
 class Context(Struct, frozen=True):
-    """The entry that holds a step, and the group's founding id."""
+    """The entry that holds a step, and the group's unique id."""
 
     index: int
     clock_ms: int
-    founding: bytes
+    unique_id: bytes
 
 
 class _Step(Struct, frozen=True, array_like=True):
@@ -58,7 +58,7 @@ class Enable(_Step, frozen=True, array_like=True, tag=1):
     """Make the cluster the home group, which owns all slots."""
 
     def after(self, state: ShardState | None, at: Context) -> ShardState:
-        return state or ShardState(at.founding)
+        return state or ShardState(at.unique_id)
 
 
 class Disable(_Step, frozen=True, array_like=True, tag=2):
@@ -171,7 +171,7 @@ class Learn(_Step, frozen=True, array_like=True, tag=9):
     def after(self, state: ShardState | None, at: Context) -> ShardState:
         if state is None and not self.splits:
             raise InvalidRequest("sharding is not enabled")
-        state = state or ShardState(at.founding)
+        state = state or ShardState(at.unique_id)
         if not self.family or self.family != state.family:
             raise InvalidRequest("the other group belongs to a different cluster")
         state = replace(state, groups=_newest(state.group, (*state.groups, *self.groups)))

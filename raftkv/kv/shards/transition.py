@@ -3,20 +3,20 @@
 from raftkv.errors import InvalidRequest
 from raftkv.kv.coordination import hash_feeds, timers
 from raftkv.kv.coordination.rows import CLOCKS, HOME_TABLES, HOME_TABLES_OF_VERSION_8, TIMERS
-from raftkv.kv.founding import founding_id
 from raftkv.kv.rows.databases import DATABASES
-from raftkv.kv.rows.encoding import CLIENT_SESSIONS, FOUNDING_ROW, NODE_SESSIONS
+from raftkv.kv.rows.encoding import CLIENT_SESSIONS, NODE_SESSIONS, UNIQUE_ID_ROW
 from raftkv.kv.shards import sweep
 from raftkv.kv.shards.ownership import ShardedChanges
 from raftkv.kv.shards.state import SHARDS_ROW, ShardState, encode_state
 from raftkv.kv.shards.steps import Context, Step
 from raftkv.kv.state.keyspace import Changes
+from raftkv.kv.unique_id import derive_unique_id
 
 
-def apply_step(step: Step, before: ShardState | None, changes: Changes, founding: bytes) -> None:
+def apply_step(step: Step, before: ShardState | None, changes: Changes, unique_id: bytes) -> None:
     """Apply `step` to the state `before`, unless it does not fit. No command may follow in the entry."""
     try:
-        after = step.after(before, Context(changes.index, changes.clock_ms, founding))
+        after = step.after(before, Context(changes.index, changes.clock_ms, unique_id))
     except InvalidRequest:
         return
     if after == before:
@@ -31,8 +31,8 @@ def apply_step(step: Step, before: ShardState | None, changes: Changes, founding
     if after.group != before.group:
         with changes.budget.unlimited():
             _leave_parent(changes)
-        name = founding + after.group.encode()
-        changes.put_row(FOUNDING_ROW, founding_id(name, changes.index, changes.term, changes.clock_ms))
+        name = unique_id + after.group.encode()
+        changes.put_row(UNIQUE_ID_ROW, derive_unique_id(name, changes.index, changes.term, changes.clock_ms))
 
 
 def _leave_parent(changes: ShardedChanges) -> None:

@@ -6,5 +6,5 @@
 - `votes`: the rule by which votes move to waiting learners, and how many voters there are.
 - `leaving`: how a node gives up its vote, or leaves, as it closes.
 - `replacement`: explains why a member cannot be replaced.
-- `founders`: keeps a cluster within the nodes that could create it again.
+- `initial_members`: keeps a cluster within the nodes that could create it again.
 """

@@ -42,7 +42,7 @@ LEADERLESS_ANNOUNCE_MS: Final = 3_000
 ELECTABILITY_CHECK_MS: Final = 6_000
 """After this long without a leader, a node with an uncertain log tail checks whether one can be elected at all."""
 READER_GONE_MS: Final = 1_000
-"""A reader that has not reconnected after this long no longer keeps empty voters from founding a cluster."""
+"""A reader that has not reconnected after this long no longer keeps empty voters from creating a cluster."""
 _SHARDED: Final = AnnounceResponse(
     Verdict.SHARDED, "an embedded node cannot join a sharded cluster; use raftkv.connect() instead"
 )
@@ -59,7 +59,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
         incarnation: identifies its data directory.
         peer_address: where other nodes reach it.
         joins: it was created to join a running cluster.
-        never_founds: it joins, and its settings say that the cluster exists.
+        never_creates: it joins, and its settings say that the cluster exists.
         standby: it joins without a vote.
         ephemeral: its data ends with its process, as did that of earlier nodes of its name.
         embedded: it runs inside a program.
@@ -69,7 +69,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
     incarnation: Incarnation
     peer_address: str
     joins: bool = False
-    never_founds: bool = False
+    never_creates: bool = False
     standby: bool = False
     ephemeral: bool = False
     embedded: bool = False
@@ -215,7 +215,7 @@ class JoinProtocol:
         before, self._ticked_configuration = self._ticked_configuration, raft.configuration
         was_led = raft.leader is not None or raft.configuration != before  # a leader may fail just after its change
         if was_led and raft.log.last_term == raft.term:
-            for node in self.contacts:  # one may have moved, and a wiped founder must be dialed where it is now
+            for node in self.contacts:  # one may have moved, and a wiped initial member must be dialed where it is now
                 if (contact := raft.view.member(node)) is not None:
                     self.contacts[node] = contact.peer_address
         if self._led_ms is None or raft.leader is not None:
@@ -353,10 +353,10 @@ class JoinProtocol:
             self._replica.raft.cluster_exists = True
 
     def _note_existence(self) -> None:
-        self._replica.raft.cluster_exists = self._member.never_founds or bool(self.holders)
+        self._replica.raft.cluster_exists = self._member.never_creates or bool(self.holders)
 
     def _forget_lost_readers(self, now_ms: int) -> None:
-        """Let empty voters found a cluster once the old readers are gone. Any other holder may return with the data."""
+        """Let empty voters create a cluster once the old readers are gone. Any other holder may return with the data."""
         for node, holder in tuple(self.holders.items()):
             if holder.reader and holder.lost_ms is not None and now_ms - holder.lost_ms >= READER_GONE_MS:
                 del self.holders[node]

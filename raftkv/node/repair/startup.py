@@ -304,7 +304,7 @@ def origin_of_corrupt_log(log: CorruptLog, machine: KvMachine, identity: Identit
     configuration = log.configuration
     if not configuration.members and machine.configuration is not None:
         configuration = decode_configuration(machine.configuration)
-    return claimed_origin(machine.founding, configuration, identity.incarnation)
+    return claimed_origin(machine.unique_id, configuration, identity.incarnation)
 
 
 def is_only_copy_for_corrupt_log(log: CorruptLog, identity: Identity) -> bool:

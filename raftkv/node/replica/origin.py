@@ -1,4 +1,4 @@
-"""Keeps a replica's data apart from that of another founding of its cluster; see `codec.origin`.
+"""Keeps a replica's data apart from that of a second cluster with the same settings; see `codec.origin`.
 
 The first defence is the handshake, in which nodes state their origins and refuse each other. If a snapshot from an
 unrelated history arrives all the same, the replica sets its own data aside before it installs it.
@@ -7,7 +7,7 @@ unrelated history arrives all the same, the replica sets its own data aside befo
 from msgspec.structs import replace
 
 from raftkv.codec.origin import Origin, claimed_origin, origin_of
-from raftkv.kv.rows.encoding import FOUNDING_ROW
+from raftkv.kv.rows.encoding import UNIQUE_ID_ROW
 from raftkv.kv.rows.store import Rows
 from raftkv.raft import Raft
 from raftkv.raft.types import EntryId, SnapshotMeta
@@ -15,11 +15,11 @@ from raftkv.storage.state.directory import StateDirectory
 from raftkv.support.events import EventLogger
 
 
-def stated_origin(raft: Raft, founding: bytes) -> Origin:
-    """Return the origin that a node with this core and founding id states in handshakes."""
+def stated_origin(raft: Raft, unique_id: bytes) -> Origin:
+    """Return the origin that a node with this core and unique id states in handshakes."""
     if not raft.membership.index:  # the configuration is not from the log yet
-        return Origin(founding)
-    return claimed_origin(founding, raft.configuration, raft.incarnation)
+        return Origin(unique_id)
+    return claimed_origin(unique_id, raft.configuration, raft.incarnation)
 
 
 class SnapshotGuard:
@@ -38,7 +38,7 @@ class SnapshotGuard:
         self._committed = EntryId(0, 0)
         state.before_install = self._before_install
 
-    def snapshot_arrived(self, raft: Raft, founding: bytes) -> None:
+    def snapshot_arrived(self, raft: Raft, unique_id: bytes) -> None:
         """Note what the node holds. Call this before the core sees the snapshot, and resets its log.
 
         The node's own incarnation is no evidence here, because an operator can add any node to any cluster.
@@ -46,7 +46,7 @@ class SnapshotGuard:
         others = tuple(
             one for one in raft.configuration.members if (one.id, one.incarnation) != (raft.node, raft.incarnation)
         )
-        self._held = origin_of(founding, replace(raft.configuration, members=others)) if raft.last_index else None
+        self._held = origin_of(unique_id, replace(raft.configuration, members=others)) if raft.last_index else None
         self._committed = EntryId(raft.committed, raft.log.term_at(raft.committed) or 0)
 
     def _before_install(self, meta: SnapshotMeta, rows: Rows) -> None:
@@ -57,7 +57,7 @@ class SnapshotGuard:
         """
         if self._held is None:
             return
-        if not self._held.is_tied_to(origin_of(rows.get(FOUNDING_ROW) or b"", meta.configuration)):
+        if not self._held.is_tied_to(origin_of(rows.get(UNIQUE_ID_ROW) or b"", meta.configuration)):
             cause = "nothing shows that it comes from this cluster, and not from another with the same settings"
         elif meta.index >= self._committed.index and meta.term < self._committed.term:
             cause = f"it ends in term {meta.term}, and the node had committed an entry of term {self._committed.term}"

@@ -139,7 +139,7 @@ class Replica:
         self.on_fork: Callable[[], None] = lambda: None
         """Called, perhaps repeatedly, when the node must halt and call `recovery.fork.record_intent`."""
         self.check_change: Callable[[Change, bool], None] = lambda change, is_ephemeral: None
-        """Raises if the members' settings forbid a change; see `membership.founders`."""
+        """Raises if the members' settings forbid a change; see `membership.initial_members`."""
         self.stays_single = ""
         """Why this node must remain the only member of the only group, if it must."""
         self.obstacle_to_change: Callable[[], str] = lambda: ""

@@ -198,7 +198,7 @@ class StoreLifecycle:
         if self.staged is not None:
             raise InvariantBroken(f"the snapshot {staging.offer.name} has arrived while another one is staged")
         self.staged = staging
-        self._guard.snapshot_arrived(self._raft, self._replica.machine.founding)
+        self._guard.snapshot_arrived(self._raft, self._replica.machine.unique_id)
         self._raft.step(message)
         self._runtime.wake()
 

@@ -54,8 +54,8 @@ class MachineInterface(Protocol):
         """The version of the rules in force."""
 
     @property
-    def founding(self) -> bytes:
-        """The cluster's founding id, or empty."""
+    def unique_id(self) -> bytes:
+        """The cluster's unique id, or empty."""
 
     @property
     def offsets(self) -> WallOffsets:
@@ -375,7 +375,7 @@ class ShardAdminInterface(Protocol):
     """
 
     def describe(self) -> bytes:
-        """Return the group's `ShardState`, its `Group` record and its founding id, as a JSON array."""
+        """Return the group's `ShardState`, its `Group` record and its unique id, as a JSON array."""
 
     def enable(self) -> Index:
         """Make the cluster the home group."""

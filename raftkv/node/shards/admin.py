@@ -39,7 +39,7 @@ class ShardAdmin:
 
     def describe(self) -> bytes:
         machine, group = self._replica.machine, self._group
-        return msgspec.json.encode((machine.shards, group.record(group.nodes()), machine.founding))
+        return msgspec.json.encode((machine.shards, group.record(group.nodes()), machine.unique_id))
 
     def enable(self) -> Index:
         self.check()

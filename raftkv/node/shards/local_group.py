@@ -67,7 +67,7 @@ class LocalGroup:
     def state(self) -> ShardState:
         """The applied state. An unsharded cluster counts as a home group that owns all slots."""
         machine = self.replica.machine
-        return machine.shards or ShardState(machine.founding)
+        return machine.shards or ShardState(machine.unique_id)
 
     @property
     def leads(self) -> bool:
@@ -152,7 +152,7 @@ class LocalGroup:
     def preview(self, step: Step) -> ShardState | None:
         """Return the state that `step` would give now. Raises `InvalidRequest` if it does not fit."""
         machine = self.replica.machine
-        return step.after(machine.shards, Context(machine.applied_index + 1, machine.clock_ms, machine.founding))
+        return step.after(machine.shards, Context(machine.applied_index + 1, machine.clock_ms, machine.unique_id))
 
     def propose(self, step: Step) -> Index:
         """Append `step` to the log, and return its index. Raises `Refused` or `InvalidRequest`."""

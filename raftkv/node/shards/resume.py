@@ -25,12 +25,12 @@ class GroupState(Struct, frozen=True, array_like=True):
 
     stored: ShardState | None
     record: Group
-    founding: bytes
+    unique_id: bytes
 
     @property
     def state(self) -> ShardState:
         """The state. A backup from before sharding was enabled is a home group that owns all slots."""
-        return self.stored or ShardState(self.founding)
+        return self.stored or ShardState(self.unique_id)
 
 
 class ResumePlan(Struct, frozen=True):
@@ -108,12 +108,12 @@ def _check_complete(states: Mapping[str, ShardState], absent: set[str], gone: Co
 
 
 def _family(found: Mapping[str, GroupState]) -> bytes:
-    """Return the id of the cluster. Groups that were restored as a new cluster have none, and take home's founding."""
+    """Return the id of the cluster. Groups that were restored as a new cluster have none, and take home's unique id."""
     named = [one.state for one in found.values() if one.state.family]
     if not named:
         if HOME not in found:
             raise InvalidRequest("the home group is needed; start or restore it, and add one of its nodes to --server")
-        return found[HOME].founding
+        return found[HOME].unique_id
     if other := next((state for state in named if state.family != named[0].family), None):
         raise InvalidRequest(f"the groups {named[0].group} and {other.group} belong to different clusters")
     # Only an interrupted run has told a group of the cluster about these very nodes.

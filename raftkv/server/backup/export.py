@@ -96,7 +96,7 @@ class Exports:
         source = describe_state(self._identity, rows, self._wall_ms(), self._state.store.estimated_rows())
         source, origin = replace(source, has_passphrase=self.has_passphrase or UNSET), self.origin()
         return replace(
-            source, founding=origin.founding.hex(), incarnations=origin.incarnations, claim=self.claim or UNSET
+            source, unique_id=origin.unique_id.hex(), incarnations=origin.incarnations, claim=self.claim or UNSET
         )
 
     def describe_present(self) -> Source:
@@ -112,7 +112,7 @@ class Exports:
         configuration = (
             Configuration() if machine.configuration is None else decode_configuration(machine.configuration)
         )
-        return origin_of(machine.founding, configuration)
+        return origin_of(machine.unique_id, configuration)
 
     def next_page(self, reader: Hashable) -> bytes | None:
         """Return the next page of the export of `reader`. After the last one, end the export and return None.

@@ -378,7 +378,7 @@ class NodeSettings:
         default_ports: the settings, of peer and client, for which the node may choose other ports to stay alone. With
             peer, a cluster of one node opens no peer port.
         embedded: the node runs inside a program.
-        joins_caller: until it has data, the node joins a node in `cluster` that dials it, however that one was founded.
+        joins_caller: until it has data, the node joins a node in `cluster` that dials it, however that one was created.
         reader: an ephemeral standby that needs only outgoing connections, and is a member only while it is in contact.
         private: open no client port. Without `client_socket`, only the node's own process can use it.
         client_socket: where a private node accepts clients on a Unix socket.

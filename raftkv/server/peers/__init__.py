@@ -5,6 +5,6 @@
 - `peer_link`: the connections to one node, and when to dial it.
 - `peer_connection`: one connection, with its handshake.
 - `group_links`: the connections to the other groups of a sharded cluster.
-- `other_foundings`: remembers the peers whose data comes from another founding.
+- `unrelated_peers`: remembers the peers whose data comes from a separately created cluster.
 - `operator_requests`: dispatches an operator's requests on the peer port.
 """

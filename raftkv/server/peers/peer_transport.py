@@ -15,7 +15,7 @@ behind a firewall: its peers send on the connection that it dialed. Guarantees:
   still responding, because it must then be running on a copy of the data.
 - Any node that authenticates may connect, member or not. The core decides which of its messages count, and may learn
   the newest membership from them. A non-member is a *guest*: it is dialed only while it is connected here.
-- A node whose data comes from another founding of the cluster is refused (`codec.origin`).
+- A node whose data comes from a second cluster with the same settings is refused (`codec.origin`).
 - Send queues are bounded. When one is full, `send` returns False and queues nothing. The connection stays open, because
   the peer would take a close for a crash, and a slow node would then cause an election.
 
@@ -39,7 +39,7 @@ from raftkv.codec.handshake import (
     Handshake,
     Hello,
 )
-from raftkv.codec.meeting import OTHER_FOUNDING, Action, Remedy, Side, explain, meet
+from raftkv.codec.meeting import OTHER_CREATION, Action, Remedy, Side, explain, meet
 from raftkv.codec.origin import Origin
 from raftkv.codec.peer_messages import PeerMessage
 from raftkv.kv.versions import MACHINE_VERSION
@@ -49,7 +49,6 @@ from raftkv.server.encryption.tls import NodeTls
 from raftkv.server.network.sockets import as_text, descriptors, own_addresses
 from raftkv.server.network.tls_port import TlsPort
 from raftkv.server.peers.operator_requests import OperatorRequests
-from raftkv.server.peers.other_foundings import OtherFoundings
 from raftkv.server.peers.peer_connection import (
     Connection,
     Incoming,
@@ -57,6 +56,7 @@ from raftkv.server.peers.peer_connection import (
 )
 from raftkv.server.peers.peer_host import PeerHost
 from raftkv.server.peers.peer_link import DORMANT_RETRY_SECONDS, Link, advertised_address
+from raftkv.server.peers.unrelated_peers import UnrelatedPeers
 from raftkv.server.runtime.rlimit import max_other_connections
 from raftkv.support.events import EventLogger, event_logger
 
@@ -115,7 +115,7 @@ class PeerNetwork:
         self.has_secret = bool(secret)
         self.rng = rng or random.Random()
         self.events: EventLogger = logger or event_logger()
-        self.other_foundings = OtherFoundings(self.events)
+        self.unrelated = UnrelatedPeers(self.events)
         self.from_groups: dict[Incoming, None] = {}
         self.plain: dict[Connection, Hello] = {}
         """The open connections that are not encrypted, including those of other groups, with their peers."""
@@ -202,9 +202,9 @@ class PeerNetwork:
         elif link is None and node != self.info.node:
             self._links[node] = Link(self, node, address, 0, guest=False)
 
-    def dial_seldom(self, nodes: Set[NodeId], never_found: bool = False) -> None:
-        """Dial `nodes` seldom, and rarely if they `never_found` a cluster. Former ones are dialed at once."""
-        self.dormant_pause_s = DORMANT_RETRY_SECONDS * len(nodes) * never_found
+    def dial_seldom(self, nodes: Set[NodeId], never_create: bool = False) -> None:
+        """Dial `nodes` seldom, and rarely if they `never_create` a cluster. Former ones are dialed at once."""
+        self.dormant_pause_s = DORMANT_RETRY_SECONDS * len(nodes) * never_create
         for node in (self._seldom - nodes) & self._links.keys():
             self._links[node].wake()
         self._seldom = nodes
@@ -246,23 +246,23 @@ class PeerNetwork:
         return {node: link.address for node, link in self._links.copy().items() if link.connected}
 
     def unrelated_peers(self) -> dict[NodeId, str]:
-        """Return the peers that are being refused because their data comes from another founding, with the reason."""
-        return {node: reason for node, reason in self.other_foundings.recent().items() if not self.connected(node)}
+        """Return the peers that are being refused because their data comes from a second cluster, with the reason."""
+        return {node: reason for node, reason in self.unrelated.recent().items() if not self.connected(node)}
 
     def side(self) -> Side:
         """Return what `codec.meeting` needs to know of this node."""
         return self.handshake(None).own.side
 
-    def disconnect_if_unfit(self, node: NodeId, founding: bytes = b"") -> None:
+    def disconnect_if_unfit(self, node: NodeId, unique_id: bytes = b"") -> None:
         """Disconnect `node` if its handshake would fail now. Its next handshake reports why.
 
-        The cluster's machine version may have risen since, and a node that was empty may have received data. `founding`
-        is the founding id that `node` has reported meanwhile.
+        The cluster's machine version may have risen since, and a node that was empty may have received data.
+        `unique_id` is the unique id that `node` has reported meanwhile.
         """
         link = self._links.get(node)
         if link is None or link.hello is None:
             return
-        origin = Origin(founding or link.hello.origin.founding, link.hello.origin.incarnations)
+        origin = Origin(unique_id or link.hello.origin.unique_id, link.hello.origin.incarnations)
         if reason := self.host.objection(node, link.hello.machine_version) or self._origin_objection(
             link.hello, origin
         ):
@@ -357,7 +357,7 @@ class PeerNetwork:
         link = self._links.get(hello.node)
         if link is not None:
             # A node of another cluster answers a dial without a cluster id, and refuses it after the proof. An empty
-            # founder needs that proof, even while a connection from its vanished predecessor has not timed out.
+            # initial member needs that proof, even while a connection from its vanished predecessor has not timed out.
             is_foreign_answer = hello.is_inquiry and bool(hello.to)
             return None if is_foreign_answer else link.objection(hello)
         if hello.is_inquiry:
@@ -379,7 +379,7 @@ class PeerNetwork:
         peer = hello.side if origin == hello.origin else structs.replace(hello.side, origin=origin, entries=None)
         reason = explain(self.side(), peer, decision.remedy)
         if hello.node in self._links:
-            self.other_foundings.note(hello.node, reason)
+            self.unrelated.note(hello.node, reason)
         return reason
 
     def link(self, hello: Hello) -> Link | None:
@@ -395,8 +395,8 @@ class PeerNetwork:
             self.seek(hello.node, address)
 
     def may_back_off(self, node: NodeId) -> bool:
-        """Return whether `node` may be dialed seldom. One of another founding is reported only while it is met."""
-        return node in self._seldom and node not in self.other_foundings.recent()
+        """Return whether `node` may be dialed seldom. One of another cluster is reported only while it is met."""
+        return node in self._seldom and node not in self.unrelated.recent()
 
     def is_occupied(self, address: Address) -> bool:
         """Return whether a connected peer listens at `address`."""
@@ -419,8 +419,8 @@ class PeerNetwork:
     def refused(self, connection: Connection, reason: str) -> None:
         """Count a connection that either side refused, and log an incoming one. The dialer logs its own."""
         self.refusals += 1
-        if connection.dialed and OTHER_FOUNDING in reason:
-            self.other_foundings.note(connection.dialed, reason)
+        if connection.dialed and OTHER_CREATION in reason:
+            self.unrelated.note(connection.dialed, reason)
         if connection.dialed is None and self._logs_refusals:
             address = as_text(connection.transport.get_extra_info("peername"))
             if self._is_new_refusal(f"{address.rpartition(':')[0]} {reason}"):

@@ -19,7 +19,7 @@ from raftkv.support.text.terminal import printable
 
 STARTING_POLL_SECONDS: Final = 0.1
 READY_POLL_SECONDS: Final = 2.0
-FOUNDING_GRACE_SECONDS: Final = 3.0
+BOOTSTRAP_GRACE_SECONDS: Final = 3.0
 """A node that has lost its directory also looks new. Within this time, it hears from the members that are running."""
 _MAX_STATUS_CHARACTERS: Final = 1000
 _PINGS_PER_WATCHDOG_PERIOD: Final = 4
@@ -52,7 +52,7 @@ class Notifier:
         self._reloads = 0
         self._reload_failure = ""
         self._status = ""
-        self._founding_since_s: float | None = None
+        self._forming_since_s: float | None = None
 
     @classmethod
     def from_environment(cls) -> Notifier | None:
@@ -89,13 +89,13 @@ class Notifier:
         """Send READY if it is due, and the status if it has changed."""
         check = node.check_ready()
         if not node.awaits_initial_members:
-            self._founding_since_s = None
-        elif self._founding_since_s is None:
-            self._founding_since_s = now_s
-        founding = self._founding_since_s is not None and now_s - self._founding_since_s >= FOUNDING_GRACE_SECONDS
+            self._forming_since_s = None
+        elif self._forming_since_s is None:
+            self._forming_since_s = now_s
+        is_forming = self._forming_since_s is not None and now_s - self._forming_since_s >= BOOTSTRAP_GRACE_SECONDS
         status = ("serving" if check.ok else check.reason) + self._reload_failure
         line = f"STATUS={printable(status)[:_MAX_STATUS_CHARACTERS]}"
-        if not self._ready and (check.ok or check.needs_resume or founding):
+        if not self._ready and (check.ok or check.needs_resume or is_forming):
             self._ready = self._send("READY=1", line)
         elif status != self._status:
             self._send(line)

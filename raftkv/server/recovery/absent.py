@@ -84,8 +84,8 @@ async def _member_at(settings: NodeSettings, address: str, begun: Recovery, sour
         raise
     except OSError, ProtocolError, InvalidSettings:
         return None
-    if source.founding and hello.origin.founding:  # a held node states no other id
-        is_related = hello.origin.founding.hex() == source.founding
+    if source.unique_id and hello.origin.unique_id:  # a held node states no other id
+        is_related = hello.origin.unique_id.hex() == source.unique_id
     else:
         is_related = hello.first_cluster_id.hex() == source.first_cluster_id
     if is_related and hello.node in begun.peers:  # the operator may have spelled its address differently

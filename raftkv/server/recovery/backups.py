@@ -102,7 +102,7 @@ def backup_holding(replay: Replay) -> Holding:
     return Holding(
         bytes.fromhex(source.cluster_id),
         bytes.fromhex(source.first_cluster_id),
-        bytes.fromhex(source.founding or (replay.log.source or source).founding),
+        bytes.fromhex(source.unique_id or (replay.log.source or source).unique_id),
         Reach(source.epoch, term, plan.place.index),
         until_ms,
         "" if source.shards is None and replay.log.group == HOME else replay.log.group,
@@ -142,5 +142,5 @@ def _log_ahead_of(catalog: Catalog, survivor: SurvivorData) -> Log | None:
 
 
 def _is_related(one: Source, other: Source) -> bool:
-    is_other_founding = one.founding and other.founding and one.founding != other.founding
-    return one.first_cluster_id == other.first_cluster_id and not is_other_founding
+    is_other_cluster = one.unique_id and other.unique_id and one.unique_id != other.unique_id
+    return one.first_cluster_id == other.first_cluster_id and not is_other_cluster

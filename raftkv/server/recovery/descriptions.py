@@ -36,7 +36,7 @@ def holding_of(identity: Identity, machine: KvMachine, last: EntryId) -> Holding
     return Holding(
         identity.cluster_id,
         identity.first_cluster_id,
-        machine.founding,
+        machine.unique_id,
         Reach(identity.epoch, last.term, last.index),
         machine.clock_ms and max(machine.clock_ms + machine.offsets.cluster_ms, 0),
         "" if machine.shards is None else machine.shards.group,

@@ -9,7 +9,7 @@ from typing import Final
 from raftkv.server.recovery.record import remove_record
 from raftkv.server.startup.moving import JOINING_PATH, is_node_data
 from raftkv.storage.damaged import ASIDE_PATH
-from raftkv.storage.disk import FOUND_ONCE_PATH, Disk
+from raftkv.storage.disk import CREATE_ONCE_PATH, Disk
 from raftkv.storage.restore_marks import DESCENT_PATH, REFUSED_PATH
 from raftkv.storage.set_aside import unused_name
 from raftkv.storage.wal.wal import LOCK_PATH
@@ -20,7 +20,7 @@ _MOVING_UP: Final = ".next-moving"
 _KEPT: Final = "kept"
 _EMPTY: Final = "empty"
 """One of these two subdirectories takes the old files. Those of a node that never had an entry are not kept."""
-_MARKS: Final = (DESCENT_PATH, REFUSED_PATH, JOINING_PATH, FOUND_ONCE_PATH)
+_MARKS: Final = (DESCENT_PATH, REFUSED_PATH, JOINING_PATH, CREATE_ONCE_PATH)
 
 
 def is_replaced(name: str) -> bool:

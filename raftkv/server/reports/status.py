@@ -149,7 +149,7 @@ class StatusReporter:
             backup_fault=self.backups.fault(),
             overrides=self.backups.overrides.found,
             cluster_id=self._identity.cluster_id.hex(),
-            founding_id=replica.machine.founding.hex(),
+            founding_id=replica.machine.unique_id.hex(),
             start_problems=self._start_problems(),
             outgrown=self._node.outgrown(),
             missing_files=[] if self.next_start is None else self.next_start.missing.paths,

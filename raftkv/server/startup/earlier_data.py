@@ -130,5 +130,5 @@ def _reaches(replay: Replay, log: str, index: int) -> bool:
         return replay.plan.place.index >= index
     if reached := [ancestor.index for ancestor in replay.log.ancestors if ancestor.log == log]:
         return max(reached) >= index
-    # Retention has deleted that log. The names of all epochs of a cluster end with its founding id.
+    # Retention has deleted that log. The names of all epochs of a cluster end with its unique id.
     return replay.log.name[-8:] == log[-8:] and replay.plan.place.index > index

@@ -43,7 +43,7 @@ class RepairPhase(StartingHost):
         settings: the node's settings.
         cluster: the cluster's name.
         info: what the node states about itself in handshakes.
-        origin: where its data comes from. Another founding has different entries under the same index and term.
+        origin: where its data comes from. A second cluster has different entries under the same index and term.
         members: the peer addresses of the other members; at least one.
         log: the corrupt log, which `run` closes.
         stop: set to make the node stop.

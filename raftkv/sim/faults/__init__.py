@@ -32,7 +32,7 @@ The faults, by target:
   a log of version 1 to 7, and are stopped for the upgrade.
 - A copy of a sole voter (12% of seeds, after the final check): the cluster shrinks to one voter, whose disk is copied;
   it grows again, may demote or remove that voter, and the copy is put back.
-- A second cluster (10% of seeds, after the final check): all nodes start without their volumes and found it, or one is
+- A second cluster (10% of seeds, after the final check): all nodes start without their volumes and create it, or one is
   restored from a backup and the others join; machines then restart on either cluster's directory.
 
 Nodes that have lost or corrupted data are always a minority, in every configuration that can still decide. The

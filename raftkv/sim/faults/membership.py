@@ -131,7 +131,7 @@ def handle_orphans(context: FaultContext) -> None:
     """Restart or retire the non-members that know no reachable member and so cannot learn their status.
 
     A node without a log restarts and joins through another member. A removed node becomes a spare machine. Without a
-    founding id, a node whose fellow members have all been replaced cannot distinguish its cluster from a second one.
+    unique id, a node whose fellow members have all been replaced cannot distinguish its cluster from a second one.
     Only the leader can tell it that it was removed, so a follower that accepts its connection is of no use.
     """
     members = context.member_names

@@ -32,7 +32,7 @@ from raftkv.sim.swarm import draw_steady_swarm
 from raftkv.sim.trace import Trace, Violation
 from raftkv.support.slots import SLOTS, routing_slot
 
-_FOUNDERS: Final = ("n1", "n2", "n3")
+_INITIAL_MEMBERS: Final = ("n1", "n2", "n3")
 _STANDBYS: Final = ("n4", "n5", "n6")
 _OPERATOR_US: Final = 100_000
 _PATIENCE_MS: Final = 90_000
@@ -51,8 +51,8 @@ class SplitOutcome(Struct, frozen=True):
 
 class _Faults(FaultScheduler):
     def may_impair(self, victim: SimNode) -> bool:
-        """Keep an intact majority of the founders, and of the nodes that may become the child at any moment."""
-        side = _FOUNDERS if victim.name in _FOUNDERS else _STANDBYS
+        """Keep an intact majority of the initial members, and of the nodes that may become the child at any moment."""
+        side = _INITIAL_MEMBERS if victim.name in _INITIAL_MEMBERS else _STANDBYS
         return not any(one.impaired or one.spare for one in self.machines if one.name in side and one is not victim)
 
 
@@ -65,14 +65,17 @@ class SplitCluster:
         self._swarm = swarm = replace(swarm, rates=replace(swarm.rates, shutdown=self._rng.choice((0, 0, 1_500))))
         self._schedule = schedule = Schedule()
         self.trace = trace = Trace(schedule, None if whole_trace else 250)
-        network, checker = SimNetwork(schedule, self._new_rng(), _FOUNDERS + _STANDBYS), GroupChecker(trace, schedule)
-        members = tuple(Member(name, 0, f"{name}:7000") for name in _FOUNDERS)
+        network, checker = (
+            SimNetwork(schedule, self._new_rng(), _INITIAL_MEMBERS + _STANDBYS),
+            GroupChecker(trace, schedule),
+        )
+        members = tuple(Member(name, 0, f"{name}:7000") for name in _INITIAL_MEMBERS)
         home = World(
             schedule=schedule, network=network, trace=trace, checker=checker, tuning=swarm.tuning, members=members
         )
         self._groups = groups = Groups(home, checker)
         self._clients = Clients(groups, self._new_rng())
-        self._nodes = [GroupNode(name, groups, self._clients, self._new_rng()) for name in _FOUNDERS + _STANDBYS]
+        self._nodes = [GroupNode(name, groups, self._clients, self._new_rng()) for name in _INITIAL_MEMBERS + _STANDBYS]
         for node in self._nodes:
             node.spare, node.wall_offset_ms = node.name in _STANDBYS, self._rng.randint(-200, 200)
         self._faults = _Faults(seed, swarm, schedule, network, [*self._nodes], trace, checker.probes)
@@ -136,7 +139,7 @@ class SplitCluster:
 
     def _has_settled(self, node: GroupNode) -> bool:
         """Return whether `node` is an intact voter of its final group, and has swept."""
-        names = _FOUNDERS if node.name in _FOUNDERS else _STANDBYS
+        names = _INITIAL_MEMBERS if node.name in _INITIAL_MEMBERS else _STANDBYS
         if not node.serves or node.impaired or node.replica.raft.view.nodes != names:
             return False
         machine, space = node.replica.machine, SPACES[0]
@@ -180,7 +183,7 @@ class SplitCluster:
                 node.replica.propose_change(change)
             elif shards is None:
                 admin.enable()
-            elif node.name not in _FOUNDERS:
+            elif node.name not in _INITIAL_MEMBERS:
                 return
             elif not shards.splits and self._may_split:
                 pause_ms = _CALM_PAUSE_MS if self._faults.ended else self._rng.choice((150, 400, 1_500, 4_000))

@@ -14,7 +14,7 @@ from raftkv.backup.restore import replay as replaying
 from raftkv.backup.restore.source import select
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.restore import begin_restored_state
-from raftkv.kv.rows.encoding import FOUNDING_ROW
+from raftkv.kv.rows.encoding import UNIQUE_ID_ROW
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember
 from raftkv.node.shards.resume import GroupState, plan_resume
@@ -85,10 +85,10 @@ class History:
 
     def __init__(self):
         self.bucket, self._numbers = Bucket(), count(1)
-        founder = Driver()
-        founder.groups()
-        founder.store.write({FOUNDING_ROW: b"a founding's id."})
-        self.groups = {HOME: Shard(self.bucket, founder.store).begin()}
+        driver = Driver()
+        driver.groups()
+        driver.store.write({UNIQUE_ID_ROW: b"some cluster id."})
+        self.groups = {HOME: Shard(self.bucket, driver.store).begin()}
         self.warnings = []
 
     def values(self):
@@ -143,7 +143,7 @@ class History:
 
     def resume(self, without=()):
         states = {
-            name: GroupState(one.shards, Group(name, (), True, one.epoch), one.driver.machine.founding)
+            name: GroupState(one.shards, Group(name, (), True, one.epoch), one.driver.machine.unique_id)
             for name, one in self.groups.items()
         }
         plan = plan_resume(states, without)

@@ -13,7 +13,7 @@ from raftkv.codec.recovery import BackupChoice, Holding, Reach, Recovery
 from raftkv.errors import InvalidRequest, Unavailable
 from raftkv.raft.types import Configuration, Member
 
-ID, NEXT_ID, FOUNDING = b"c" * 16, b"n" * 16, b"f" * 16
+ID, NEXT_ID, UNIQUE_ID = b"c" * 16, b"n" * 16, b"f" * 16
 RECOVERY = Recovery(NEXT_ID, 9, 1_000, "n1", {"n1": "a:1", "n2": "b:1"})
 BEGUN = replace(RECOVERY, has_begun=True)
 
@@ -23,8 +23,8 @@ def voters(count, **more):
     return Configuration(members, tuple(one.id for one in members), **more)
 
 
-def data(term=1, index=5, epoch=0, founding=FOUNDING):
-    return Holding(NEXT_ID if epoch else ID, ID, founding, Reach(epoch, term, index))
+def data(term=1, index=5, epoch=0, unique_id=UNIQUE_ID):
+    return Holding(NEXT_ID if epoch else ID, ID, unique_id, Reach(epoch, term, index))
 
 
 def node(name, holding=None, count=3, **changes):
@@ -108,7 +108,7 @@ def test_a_recovery_that_has_begun_is_not_cancelled():
 
 
 def test_the_data_of_two_clusters_is_not_compared():
-    stranger = data(index=99, founding=b"x" * 16)
+    stranger = data(index=99, unique_id=b"x" * 16)
     with pytest.raises(InvalidRequest):
         decision.check_nodes(survey(node("n1", data(), 5), node("n2", stranger, 5), node("n3")), ())
     with pytest.raises(InvalidRequest):

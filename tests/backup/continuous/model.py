@@ -269,8 +269,8 @@ def next_epoch_of(cluster, at=None, *, clock_ahead_ms=0):
     return Cluster(bucket, store=copy.store, origin=origin, begun_ms=begun_ms)
 
 
-def founded(bucket=None, incarnation=1):
-    """Return a cluster whose backups show which founding they are from."""
+def created(bucket=None, incarnation=1):
+    """Return a cluster whose backups show their unique id."""
     return Cluster(bucket, origin={"incarnations": (incarnation,)})
 
 

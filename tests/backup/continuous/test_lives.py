@@ -58,7 +58,7 @@ def test_a_cluster_is_recovered_after_a_run_that_wrote_nothing():
     assert life.store.counts["recoveries"]
 
 
-def test_a_cluster_that_restored_a_state_without_a_founding_id_is_recovered():
+def test_a_cluster_that_restored_a_state_without_a_unique_id_is_recovered():
     life = Life(200000020)
     life.run()
     assert life.store.counts["recoveries"]

@@ -16,7 +16,7 @@ from raftkv.server.config.settings import NodeSettings
 from raftkv.server.recovery.backups import read_holding
 from raftkv.server.recovery.epoch import build_online
 from raftkv.storage.disk import OsDisk
-from tests.backup.continuous.model import Directory, founded, running
+from tests.backup.continuous.model import Directory, created, running
 from tests.objects.conftest import node_at
 from tests.server.config.nodes import command
 
@@ -47,7 +47,7 @@ def before_read(patch, number, disturb):
 @pytest.mark.parametrize("has_backup", [True, False])
 def test_a_restore_succeeds_whenever_the_cluster_prunes(has_backup):
     for number in range(1, 100):
-        cluster = founded()
+        cluster = created()
         cluster.segments(2)
         before = (running(cluster) if has_backup else cluster).state
         with pytest.MonkeyPatch.context() as patch:
@@ -61,7 +61,7 @@ def test_a_restore_succeeds_whenever_the_cluster_prunes(has_backup):
 
 
 def test_a_node_does_not_start_empty_because_the_only_backup_was_just_replaced():
-    cluster = founded()
+    cluster = created()
     cluster.back_up(has_log=False)
     with pytest.MonkeyPatch.context() as patch:
         before_read(patch, 2, lambda: replace_backup(cluster, has_log=False))
@@ -71,7 +71,7 @@ def test_a_node_does_not_start_empty_because_the_only_backup_was_just_replaced()
 
 @pytest.mark.parametrize("harm", ["lose", "corrupt"])
 def test_damage_is_reported_although_the_cluster_writes_on(harm, monkeypatch):
-    cluster = running(founded())
+    cluster = running(created())
     getattr(cluster.bucket, harm)(cluster.segments(2)[0])
     before_read(monkeypatch, 6, lambda: cluster.segments(1))
     with pytest.raises(BackupError, match="--at") as failure:
@@ -80,7 +80,7 @@ def test_damage_is_reported_although_the_cluster_writes_on(harm, monkeypatch):
 
 
 def test_a_reader_that_is_always_too_slow_gives_up_without_suggesting_damage(monkeypatch):
-    cluster, load, attempts = running(founded()), Backup.load, []
+    cluster, load, attempts = running(created()), Backup.load, []
     monkeypatch.setattr(Backup, "load", lambda *given: (attempts.append(replace_backup(cluster)), load(*given)))
     with pytest.raises(Pruned, match="backup_keep"):
         choosing_again(cluster.bucket.restored)
@@ -90,7 +90,7 @@ def test_a_reader_that_is_always_too_slow_gives_up_without_suggesting_damage(mon
 @pytest.fixture
 def location(tmp_path, monkeypatch):
     """A location whose cluster replaces its only full backup once, when a reader has just listed it."""
-    cluster, path, read = running(founded()), tmp_path / "backups", catalog.Catalog.choose
+    cluster, path, read = running(created()), tmp_path / "backups", catalog.Catalog.choose
 
     def copy_files():
         for file in [file for file in path.rglob("*") if file.is_file()]:

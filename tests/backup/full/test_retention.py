@@ -46,12 +46,12 @@ def test_a_new_backup_that_has_been_deleted_does_not_replace_an_older_one():
         assert locate(where).names() == [name_of(older)]
 
 
-def test_the_backups_of_another_founding_stay(tmp_path):
-    """They have the same cluster id. Without a founding id, a backup is ours only if it shares a member with us."""
+def test_the_backups_of_another_cluster_stay(tmp_path):
+    """They have the same cluster id. Without a unique id, a backup is ours only if it shares a member with us."""
     origins = [("", ()), ("", (7, 8)), ("cd" * 16, (1, 2)), ("", (2, 3)), ("ef" * 16, (5, 6)), ("ef" * 16, (1, 2))]
     sources = [
-        replace(source_of(STORE, 1000 * second), founding=founding, incarnations=incarnations)
-        for second, (founding, incarnations) in enumerate(origins, 1)
+        replace(source_of(STORE, 1000 * second), unique_id=unique_id, incarnations=incarnations)
+        for second, (unique_id, incarnations) in enumerate(origins, 1)
     ]
     backups = BackupSet(locate(str(tmp_path)), "raftkv", CLUSTER_ID, sources[-1].origin)
     for source in sources:

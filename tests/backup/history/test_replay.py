@@ -222,8 +222,8 @@ def test_a_damaged_log_is_truncated_and_completed_from_the_wal(node):
         (("owner", b"", "gen-00000001"), ("owner", b"one"), True),
     ],
 )
-def test_the_logs_of_two_foundings_are_never_mixed(node, before, after, kept):
-    """The history survives a snapshot only if both states are known to come from one founding."""
+def test_the_logs_of_two_clusters_are_never_mixed(node, before, after, kept):
+    """The history survives a snapshot only if both states are known to come from one cluster."""
     node.archive.clear()
     node.origin = Origin(*before)
     node.update()

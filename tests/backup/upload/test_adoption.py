@@ -8,7 +8,7 @@ from raftkv.admin.backup.pruning import Pruning
 from raftkv.backup.continuous.catalog import Catalog
 from raftkv.backup.full.retention import SUPERSEDED_GRACE_MS, name_of
 from raftkv.errors import BackupError
-from tests.backup.continuous.model import Cluster, Killed, assert_refused, founded, heir_of, next_epoch_of, running
+from tests.backup.continuous.model import Cluster, Killed, assert_refused, created, heir_of, next_epoch_of, running
 
 
 def logs_in(bucket):
@@ -16,7 +16,7 @@ def logs_in(bucket):
 
 
 def test_a_new_epoch_supersedes_the_writes_before_its_command():
-    first = running(founded())
+    first = running(created())
     second = running(next_epoch_of(first, at=2))
     third = running(next_epoch_of(second))
     assert (first.bucket.restored(), third.fork()) == (third.state, "")
@@ -24,14 +24,14 @@ def test_a_new_epoch_supersedes_the_writes_before_its_command():
 
 
 def test_a_write_after_the_command_is_a_fork():
-    first = running(founded())
+    first = running(created())
     second = next_epoch_of(first)
     first.segments(1)
     assert_refused(first, running(second))
 
 
 def test_a_write_after_the_first_upload_is_a_fork_whatever_the_clocks_say():
-    first = running(founded())
+    first = running(created())
     second = running(next_epoch_of(first, clock_ahead_ms=86_400_000))
     first.segments(1)
     second.branch = None  # a new leader opens the log again
@@ -40,14 +40,14 @@ def test_a_write_after_the_first_upload_is_a_fork_whatever_the_clocks_say():
 
 
 def test_two_new_epochs_that_both_write_are_a_fork():
-    first = running(founded())
+    first = running(created())
     one, other = next_epoch_of(first), next_epoch_of(first)
     assert_refused(running(one), running(other))
 
 
-def test_another_founding_is_never_superseded():
-    first = running(founded())
-    stranger = running(founded(first.bucket, incarnation=2))
+def test_another_cluster_is_never_superseded():
+    first = running(created())
+    stranger = running(created(first.bucket, incarnation=2))
     assert_refused(stranger, running(next_epoch_of(first)))
 
 
@@ -58,7 +58,7 @@ def scheduled(cluster):
 
 @pytest.mark.parametrize("start", [scheduled, running])
 def test_an_epoch_with_only_scheduled_backups_continues_the_earlier_ones(start):
-    first = start(founded())
+    first = start(created())
     third = scheduled(next_epoch_of(scheduled(next_epoch_of(first))))
     assert first.bucket.restored() == third.state
     running(third)
@@ -67,30 +67,30 @@ def test_an_epoch_with_only_scheduled_backups_continues_the_earlier_ones(start):
 
 @pytest.mark.parametrize("clock_ahead_ms", [0, 86_400_000])
 def test_a_scheduled_backup_of_an_epoch_that_runs_on_is_a_fork(clock_ahead_ms):
-    first = scheduled(founded())
+    first = scheduled(created())
     second = scheduled(next_epoch_of(first, clock_ahead_ms=clock_ahead_ms))
     scheduled(first)
     with pytest.raises(BackupError, match=f"--log {second.log}"):
         first.bucket.restored()
 
 
-def test_scheduled_backups_of_another_founding_are_a_fork():
-    first = scheduled(founded())
-    stranger = scheduled(founded(first.bucket, incarnation=2))
+def test_scheduled_backups_of_another_cluster_are_a_fork():
+    first = scheduled(created())
+    stranger = scheduled(created(first.bucket, incarnation=2))
     scheduled(next_epoch_of(first))
     with pytest.raises(BackupError, match=f"--log {stranger.log}"):
         first.bucket.restored()
 
 
 def test_prune_deletes_superseded_scheduled_backups():
-    last = scheduled(next_epoch_of(scheduled(founded())))
+    last = scheduled(next_epoch_of(scheduled(created())))
     Pruning(last.bucket.root, None).commit()
     assert (len(last.bucket.root.names()), last.bucket.restored()) == (1, last.state)
 
 
 @pytest.mark.parametrize("has_log", [True, False])
 def test_superseded_backups_expire_seven_days_after_the_command(has_log):
-    first = founded()
+    first = created()
     old = name_of(first.back_up(has_log=has_log))
     second, names = next_epoch_of(first), first.bucket.root.names
     first.bucket.now_ms = second.begun_ms + SUPERSEDED_GRACE_MS - 10
@@ -104,13 +104,13 @@ def test_superseded_backups_expire_seven_days_after_the_command(has_log):
 
 
 def test_a_later_automatic_restore_keeps_the_superseded_log_too():
-    first = running(founded())
+    first = running(created())
     running(heir_of(running(next_epoch_of(first, at=2))), keep_in_line=1)
     assert first.bucket.restored(log=first.log) == first.state
 
 
 def test_scheduled_backups_of_an_epoch_that_ran_on_never_expire():
-    first = founded()
+    first = created()
     old = name_of(first.back_up(has_log=False))
     second = next_epoch_of(first)
     first.back_up(has_log=False)
@@ -120,14 +120,14 @@ def test_scheduled_backups_of_an_epoch_that_ran_on_never_expire():
 
 
 def test_prune_deletes_the_superseded_logs():
-    last = running(next_epoch_of(running(next_epoch_of(running(founded())))))
+    last = running(next_epoch_of(running(next_epoch_of(running(created())))))
     Pruning(last.bucket.root, None).commit()
     assert (len(last.bucket.root.names()), last.bucket.restored()) == (2, last.state)
     assert not Pruning(last.bucket.root, None).doomed
 
 
 def test_prune_settles_a_fork_only_for_a_named_log():
-    first = running(founded())
+    first = running(created())
     rival = running(Cluster(first.bucket))
     with pytest.raises(BackupError, match=f"--log {rival.log}"):
         Pruning(first.bucket.root, None)
@@ -136,7 +136,7 @@ def test_prune_settles_a_fork_only_for_a_named_log():
 
 
 def test_an_interrupted_prune_makes_no_older_backup_the_newest():
-    first = scheduled(founded())
+    first = scheduled(created())
     second = scheduled(next_epoch_of(first))
     second.write()
     scheduled(second)
@@ -152,14 +152,14 @@ def test_an_interrupted_prune_makes_no_older_backup_the_newest():
 
 
 def test_prune_keeps_the_only_log():
-    first = running(founded())
+    first = running(created())
     with pytest.raises(BackupError):
         Pruning(first.bucket.root, None, first.log).commit()
     assert first.bucket.restored() == first.state
 
 
 def test_prune_deletes_nothing_if_the_rest_cannot_be_restored():
-    first = running(founded())
+    first = running(created())
     second = running(next_epoch_of(first))
     first.bucket.corrupt(second.segments(2)[0])
     with pytest.raises(BackupError):
@@ -168,7 +168,7 @@ def test_prune_deletes_nothing_if_the_rest_cannot_be_restored():
 
 
 def test_prune_keeps_a_log_that_has_grown_since_the_question():
-    first = running(founded())
+    first = running(created())
     running(next_epoch_of(first))
     plan = Pruning(first.bucket.root, None)
     first.segments(1)
@@ -179,7 +179,7 @@ def test_prune_keeps_a_log_that_has_grown_since_the_question():
 
 @pytest.mark.parametrize("deletions", range(10))
 def test_an_interrupted_prune_leaves_the_newest_state_and_can_be_repeated(monkeypatch, deletions):
-    last = running(next_epoch_of(running(next_epoch_of(running(founded())))))
+    last = running(next_epoch_of(running(next_epoch_of(running(created())))))
     bucket, left = last.bucket, iter(range(deletions))
     delete = type(bucket.root).delete
 

@@ -88,11 +88,11 @@ def test_a_large_segment_is_read_whole():
     assert read_framed(io.BytesIO(data)) == data
 
 
-def test_a_cluster_that_was_restored_before_it_had_a_founding_id_has_one_log():
+def test_a_cluster_that_was_restored_before_it_had_a_unique_id_has_one_log():
     cluster = Cluster()
     root, early = cluster.bucket.root, replace(cluster.source, incarnations=(7,))
     publish(root, None, Header(early), cluster.driver.store, no_progress)
-    later = replace(early, founding="ef" * 16)
+    later = replace(early, unique_id="ef" * 16)
     Log(root, log_name(later), None).write_header(Header(later))
     assert [log.name for log in Catalog(root, None).ends()] == [log_name(later)]
 

@@ -1,4 +1,4 @@
-"""Servers found a cluster only on `raftkv bootstrap`, and only once."""
+"""Servers create a cluster only on `raftkv bootstrap`, and only once."""
 
 import json
 import shutil
@@ -24,7 +24,7 @@ def run(*words):
 
 
 def start_waiting(node, pool):
-    """Start a node whose `start` returns only once it has found or founded its cluster."""
+    """Start a node whose `start` returns only once it has joined or created its cluster."""
     started = pool.submit(node.start)
     eventually(lambda: node._run and node._run._server.awaits_initial_members)
     return started
@@ -49,7 +49,7 @@ class Deployment:
     def bootstrap(self, *options):
         return run("bootstrap", "--config", self.root / "operator.toml", *options)
 
-    def found(self):
+    def create_cluster(self):
         nodes = self.start("n1", "n2")
         assert self.bootstrap().stdout.startswith("created")
         eventually(lambda: all(map(serves, nodes)))
@@ -77,7 +77,7 @@ def site(tmp_path, own_logging):
 
 @pytest.mark.long
 def test_a_second_run_changes_nothing_and_after_a_total_loss_needs_again(deployment):
-    nodes = deployment.found()
+    nodes = deployment.create_cluster()
     assert (deployment.bootstrap().exit_code, (deployment.root / "unfounded").exists()) == (0, False)
     deployment.wipe(nodes)
     nodes = deployment.start("n1", "n2")
@@ -89,7 +89,7 @@ def test_a_second_run_changes_nothing_and_after_a_total_loss_needs_again(deploym
 
 
 @pytest.mark.long
-def test_a_backup_shows_that_the_cluster_was_founded_before(deployment):
+def test_a_backup_shows_that_the_cluster_was_created_before(deployment):
     (deployment.root / "backups" / "raftkv-log-01234567-89abcdef").mkdir(parents=True)
     deployment.start("n1", "n2")
     refused = deployment.bootstrap()
@@ -99,7 +99,7 @@ def test_a_backup_shows_that_the_cluster_was_founded_before(deployment):
 
 @pytest.mark.long
 def test_no_node_is_released_while_one_is_down_or_has_data(deployment):
-    one, two = deployment.found()
+    one, two = deployment.create_cluster()
     one.close()
     deployment.wipe([two])
     deployment.start("n2")

@@ -95,10 +95,10 @@ def test_cluster_start_keeps_a_backups_password_off_the_command_lines(monkeypatc
     assert "hunter2" not in " ".join(planned[0].command(planned))
 
 
-FOUNDER = (*NODE, "--data-dir", "new", "--cluster", "n1=127.0.0.1:2")
+FIRST_NODE = (*NODE, "--data-dir", "new", "--cluster", "n1=127.0.0.1:2")
 
 
-@pytest.mark.parametrize("command", [("node", *FOUNDER), ("config", "check", *FOUNDER), ("cluster", "start")])
+@pytest.mark.parametrize("command", [("node", *FIRST_NODE), ("config", "check", *FIRST_NODE), ("cluster", "start")])
 @pytest.mark.parametrize("name", ["PASSWORD", "SECRET", "SECOND_SECRET", "BACKUP_KEY"])
 def test_a_secret_that_a_node_would_ignore_is_refused(monkeypatch, command, name):
     monkeypatch.setattr("raftkv.server.process.main.run", pytest.fail)
@@ -111,9 +111,9 @@ def test_a_secret_that_a_node_would_ignore_is_refused(monkeypatch, command, name
 @pytest.mark.parametrize(
     ("variable", "options"),
     [
-        ("RAFTKV_PASSWORD", (*FOUNDER, "--password-file", "admin")),
+        ("RAFTKV_PASSWORD", (*FIRST_NODE, "--password-file", "admin")),
         ("RAFTKV_PASSWORD", (*NODE, "--cluster", "n1=127.0.0.1:2")),
-        ("RAFTKV_BACKUP_KEY", FOUNDER),
+        ("RAFTKV_BACKUP_KEY", FIRST_NODE),
     ],
     ids=["a file", "a stored password", "no backups"],
 )

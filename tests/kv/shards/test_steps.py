@@ -80,7 +80,7 @@ def test_the_child_inherits_only_database_0_and_its_feeds(swap):
     cursor = parent.do("raftkv.htrack a")
     parent.do("hset a f 1")
     _, child = split(parent)
-    assert child.machine.founding not in (b"", parent.machine.founding)
+    assert child.machine.unique_id not in (b"", parent.machine.unique_id)
     assert len(child.data()) == 1
     assert not [name for name, _ in rows_of(child.store) if name.startswith((*HOME_TABLES, b"s", b"r"))]
     assert child.machine.view().read(DescribeKeys()) == [[0, 1, 0, 0]]

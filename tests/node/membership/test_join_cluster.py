@@ -189,7 +189,7 @@ def test_returning_node_is_not_removed_during_catch_up() -> None:
 
 
 def test_a_cluster_that_has_lost_everything_is_none() -> None:
-    """Empty nodes found no cluster while one node still has the old one. Once that loses its data too, they do."""
+    """Empty nodes create no cluster while one node still has the old one. Once that loses its data too, they do."""
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
     for committed, exists in ((5, True), (0, False)):
@@ -241,7 +241,7 @@ def test_an_empty_node_joins_under_a_name_that_was_removed_before_it_started() -
 
 
 @pytest.mark.parametrize("holder", ["disk", "ephemeral", "reader", "reconnected"])
-def test_only_a_reader_that_has_disconnected_stops_blocking_a_founding(holder: str) -> None:
+def test_only_a_reader_that_has_disconnected_stops_blocking_a_new_cluster(holder: str) -> None:
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
     kinds = {"disk": MemberKind.JOINED, "ephemeral": MemberKind.EPHEMERAL}
@@ -260,7 +260,7 @@ def test_only_a_reader_that_has_disconnected_stops_blocking_a_founding(holder: s
 
 
 @pytest.mark.parametrize("entries", [0, 5])
-def test_a_refused_reader_with_data_blocks_a_founding_while_it_keeps_dialing(entries: int) -> None:
+def test_a_refused_reader_with_data_blocks_a_new_cluster_while_it_keeps_dialing(entries: int) -> None:
     town = Town()
     raft, admission = town.network["n4"].raft, town.admissions["n4"]
     for now_ms in 0, 1:

@@ -28,7 +28,7 @@ def test_voters_that_close_give_up_their_votes_until_they_start_again(leads):
 
 
 def test_an_initial_member_that_once_joined_keeps_its_place():
-    """With its usual settings, it would found a second cluster unless it were dialed at once."""
+    """With its usual settings, it would create a second cluster unless it were dialed at once."""
     with running(3, min_voters=1) as scene:
         scene.run(1_500)
         scene.nodes["n3"].kill()

@@ -20,9 +20,9 @@ class ShardedCluster(Cluster):
         super().__init__(directory, count, extra)
         self._directory, self._extra = directory, extra
         self.groups = {HOME: list(self.names)}
-        self._founders = ",".join(f"{spec.name}={spec.peer}" for spec in self.nodes.specs)
+        self._initial_members = ",".join(f"{spec.name}={spec.peer}" for spec in self.nodes.specs)
         self.nodes.specs = [
-            replace(spec, extra=(*extra, "--cluster", self._founders, "--initial-cluster-state", "existing"))
+            replace(spec, extra=(*extra, "--cluster", self._initial_members, "--initial-cluster-state", "existing"))
             for spec in self.nodes.specs
         ]
 

@@ -92,7 +92,7 @@ def test_a_node_that_lost_its_directory_rejoins(make: MakeObject, tmp_path: Path
 @pytest.mark.long
 @pytest.mark.parametrize("wiped", [0, 2], ids=["initial", "added"])
 def test_a_wiped_node_of_a_grown_cluster_may_start_first(make: MakeObject, tmp_path: Path, wiped: int) -> None:
-    """Its list of nodes is not the one with which the cluster was founded."""
+    """Its list of nodes is not the one with which the cluster was created."""
     places = addresses(3)
 
     def start(place, others=places):

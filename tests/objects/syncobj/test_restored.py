@@ -34,7 +34,7 @@ def test_a_restored_node_waits_for_a_lost_voter_until_the_alarm_is_overridden(ma
 
 
 def test_an_existing_cluster_starts_only_with_its_files(make, tmp_path, monkeypatch):
-    """Without them the node would found an empty cluster."""
+    """Without them the node would create an empty cluster."""
     conf = {"own": addresses(1)[0], "journalFile": str(tmp_path / "journal")}
     with capture_logs() as logs, monkeypatch.context() as patch:
         patch.setattr("raftkv.objects.syncobj.engine._START_SECONDS", 0.01)  # the constructor would wait in vain

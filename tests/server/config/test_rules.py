@@ -22,7 +22,7 @@ from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration
 from raftkv.server.backup.move import BackupMove
 from raftkv.support.slots import HOME
-from tests.backup.continuous.model import Cluster, founded, next_epoch_of, running
+from tests.backup.continuous.model import Cluster, created, next_epoch_of, running
 from tests.kv.driver import START_MS, empty_store
 
 STORED = ClusterSettings({"backup_keep": 3, "quota_bytes": 1 << 30}, "s3://a/b", b"fingerprint", ("s3://a/old",))
@@ -115,7 +115,7 @@ def test_a_login_is_not_stored_and_goes_only_to_its_own_server():
 
 
 def test_a_moved_backup_is_restored_only_by_name():
-    cluster = running(founded())
+    cluster = running(created())
     leave(cluster.bucket.root, None, cluster.source, "s3://new")
     with pytest.raises(BackupError, match="s3://new"):
         cluster.bucket.restored()
@@ -125,7 +125,7 @@ def test_a_moved_backup_is_restored_only_by_name():
 
 
 def test_a_move_stops_only_the_uploads_of_its_own_cluster():
-    root = founded().bucket.root
+    root = created().bucket.root
     for name in "one", "two":
         record_move(root, name, "s3://new")
     record_move(root, "two", None)
@@ -135,16 +135,16 @@ def test_a_move_stops_only_the_uploads_of_its_own_cluster():
 
 
 def test_a_copy_that_moves_away_does_not_stop_the_original():
-    original = running(founded())
+    original = running(created())
     stray = next_epoch_of(original)
     original.segments(1)
-    for copy in running(stray), running(founded(original.bucket, incarnation=2)):
+    for copy in running(stray), running(created(original.bucket, incarnation=2)):
         assert leave(original.bucket.root, None, copy.source, "s3://new")
     check_not_moved(original.bucket.root, "raftkv")
 
 
 def test_an_old_location_with_only_an_earlier_epoch_is_marked_unless_that_has_written_on():
-    original = running(founded())
+    original = running(created())
     root, recovered = original.bucket.root, next_epoch_of(original)
     assert not leave(root, None, recovered.source, "s3://new")
     assert "s3://new" in why_moved(root, "raftkv")
@@ -156,7 +156,7 @@ def test_an_old_location_with_only_an_earlier_epoch_is_marked_unless_that_has_wr
 
 
 def test_a_missing_directory_needs_no_mark_unless_it_may_be_a_missing_mount(tmp_path):
-    location, source = LocalDirectory(tmp_path / "missing"), founded().source
+    location, source = LocalDirectory(tmp_path / "missing"), created().source
     assert not leave(location, None, source, "s3://new")
     with pytest.raises(BackupError):
         leave(location, None, source, "s3://new", must_exist=True)
@@ -174,7 +174,7 @@ def test_a_mark_changes_without_the_right_to_delete(tmp_path, monkeypatch):
 
 
 def test_the_first_segments_in_a_new_location_are_not_taken_for_the_newest_state():
-    cluster = founded()
+    cluster = created()
     session = Session("", None)
     session.connect = lambda: cluster.bucket.root
     session.call(opening := Open(Header(cluster.source), arrives_from="s3://old"))
@@ -198,7 +198,7 @@ def test_a_move_remembers_every_location_that_it_has_left():
 def test_a_backup_does_not_move_to_another_cluster_or_beside_encrypted_backups():
     cluster = running(Cluster(key=b"a passphrase of some length", origin={"incarnations": (1,)}))
     check_vacant(cluster.bucket.root, cluster.key, cluster.source)
-    for key, source in (None, cluster.source), (cluster.key, founded(incarnation=2).source):
+    for key, source in (None, cluster.source), (cluster.key, created(incarnation=2).source):
         with pytest.raises(BackupError):
             check_vacant(cluster.bucket.root, key, source)
 

@@ -117,10 +117,10 @@ def test_a_dormant_member_is_dialed_while_a_new_node_at_its_address_listens(run,
 
 
 @pytest.mark.parametrize("count", [1, 12, 200])
-def test_dormant_members_that_never_found_a_cluster_share_one_dial_a_second(run, count):
+def test_dormant_members_that_never_create_a_cluster_share_one_dial_a_second(run, count):
     async def main():
         one = Node(facts("n1"))
-        one.network.dial_seldom({f"n{number}" for number in range(2, count + 2)}, never_found=True)
+        one.network.dial_seldom({f"n{number}" for number in range(2, count + 2)}, never_create=True)
         one.network.set_peers({"n2": NOWHERE})
         link = one.network._links["n2"]
         await close(one)

@@ -1,4 +1,4 @@
-"""Nodes that were connected while one of them was empty part once it has another founding's data."""
+"""Nodes that were connected while one of them was empty part once it has another cluster's data."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ from tests.server.peers import peer_doubles
 from tests.server.peers.peer_doubles import ANYWHERE, Node, facts
 
 
-def test_a_connected_peer_that_reports_another_founding_is_disconnected():
+def test_a_connected_peer_that_reports_another_unique_id_is_disconnected():
     """Its handshake named none. The next one is refused, and the node can say why."""
 
     async def main():

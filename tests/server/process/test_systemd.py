@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.server.admin_port.http import Check
-from raftkv.server.process.systemd import FOUNDING_GRACE_SECONDS, Notifier
+from raftkv.server.process.systemd import BOOTSTRAP_GRACE_SECONDS, Notifier
 from raftkv_cli.devcluster.processes import HOST, Ports
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="systemd runs only on Linux")
@@ -36,8 +36,8 @@ def received(manager):
     return lines
 
 
-def node(problem="", *, founding=False):
-    return SimpleNamespace(check_ready=lambda: Check(not problem, problem), awaits_initial_members=founding)
+def node(problem="", *, is_forming=False):
+    return SimpleNamespace(check_ready=lambda: Check(not problem, problem), awaits_initial_members=is_forming)
 
 
 def test_a_restarted_node_is_ready_only_once_it_has_caught_up(manager):
@@ -54,13 +54,13 @@ def test_a_restarted_node_is_ready_only_once_it_has_caught_up(manager):
     assert received(manager) == ["READY=1", "STATUS=serving", "STATUS=no leader"]
 
 
-def test_a_founding_node_is_ready_while_it_waits_for_the_others(manager):
+def test_an_initial_member_is_ready_while_it_waits_for_the_others(manager):
     """A node that only looks new until it reaches its peers is not."""
     notifier = Notifier(manager.getsockname())
-    for now_s, founding in ((0, True), (1, False), (100, False), (101, True)):
-        notifier.update(node("waiting", founding=founding), now_s)
+    for now_s, is_forming in ((0, True), (1, False), (100, False), (101, True)):
+        notifier.update(node("waiting", is_forming=is_forming), now_s)
     assert "READY=1" not in received(manager)
-    notifier.update(node("waiting", founding=True), 101 + FOUNDING_GRACE_SECONDS)
+    notifier.update(node("waiting", is_forming=True), 101 + BOOTSTRAP_GRACE_SECONDS)
     assert received(manager) == ["READY=1", "STATUS=waiting"]
 
 

@@ -44,7 +44,7 @@ def assembly(members, is_listed=True):
 
 @pytest.mark.parametrize(("own", "said"), [(CLUSTER, []), (b"d" * 16, ["other_cluster"])])
 def test_a_node_says_that_its_data_keep_it_from_joining(run: Run, own: bytes, said: list[str]) -> None:
-    """A node that has already founded its own cluster stays in it."""
+    """A node that has already created its own cluster stays in it."""
 
     async def main() -> None:
         there = peer_doubles.Node(peer_doubles.facts("n1", cluster_id=CLUSTER), b"")

@@ -148,7 +148,7 @@ def test_a_directory_that_was_always_alone_does_not_lead_with_settings_that_name
 
 def test_an_empty_node_that_has_joined_with_voters_votes_for_no_empty_initial_member():
     own = SETTINGS["join, voters"]
-    assert node_config(own, new_identity(own, MEMBER, None), MEMBER).member.never_founds
+    assert node_config(own, new_identity(own, MEMBER, None), MEMBER).member.never_creates
 
 
 def test_of_the_addresses_of_a_name_the_latest_epoch_and_then_a_node_with_a_leader_is_joined():

@@ -84,7 +84,7 @@ class Episode:
 
     def run(self):
         site = self._site
-        self._found()
+        self._create_cluster()
         self._lose()
         if self._loss in REFUSED:
             self._expect_refusal()
@@ -102,7 +102,7 @@ class Episode:
 
     # Before the command.
 
-    def _found(self):
+    def _create_cluster(self):
         site = self._site
         site.start(*site.hosts)
         assert site.finish(site.command("bootstrap")) == 0

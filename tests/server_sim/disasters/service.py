@@ -28,7 +28,7 @@ def run(root, rng, state):
     state = state if state in STATES else rng.choice(STATES)
     log.note("operator", f"== disaster service {state}")
     service = Service(Site(root, rng, 0, 0, has_backup=True), root)
-    service.found()
+    service.create_cluster()
     if state in REFUSED:
         service.expect_refusal(state)
     else:
@@ -80,7 +80,7 @@ class Service:
         site.require(is_saved, rules.COMPLETES, "the continuous backup does not go on")
         site.history.backed_up = keys
 
-    def found(self):
+    def create_cluster(self):
         site = self._site
         self._voters = self._add(VOTERS)
         assert site.finish(site.command("bootstrap", "--yes")) == 0

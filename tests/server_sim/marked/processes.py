@@ -93,7 +93,7 @@ class _Child(Process):
 class _SimulatedNode(NodeProcess):
     def __init__(self, nodes, name):
         self.spec = nodes.spec(name)
-        self.spec.allow_founding(nodes.specs)
+        self.spec.allow_creation(nodes.specs)
         self._process = _Child(nodes, name)
 
 

@@ -29,7 +29,7 @@ class Operation:
 
     def prepare(self):
         """Bring about the situation in which the operator runs the command. The nodes have not started yet."""
-        self.stage.found()
+        self.stage.create_cluster()
 
     def is_complete(self):
         """Return whether the command has had its whole effect. Exit code 0 promises that."""

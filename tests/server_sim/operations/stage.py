@@ -96,7 +96,7 @@ class Stage(Site):
 
     # Procedures.
 
-    def found(self):
+    def create_cluster(self):
         """Start all nodes, and wait until they are members and a write is backed up."""
         self.start(*self.hosts)
         assert self.run("bootstrap") == 0

@@ -117,8 +117,8 @@ class Instance:
             self._apply(EntryKind.NOOP, b"")
         else:
             self._apply(EntryKind.CONFIGURATION, disk.configuration)
-        if not self.machine.founding:
-            self._execute("DEL nothing")  # the first batch stores the founding id
+        if not self.machine.unique_id:
+            self._execute("DEL nothing")  # the first batch stores the unique id
         self.schedule.start(upkeep)
         self.has_started = True
 

@@ -19,7 +19,7 @@ def recover_last_disk(life):
     last, checker = life.instances[-1], life.checker
     last.kill()
     life.scheduler.sleep(30)  # hung uploads end
-    old_log = log_name(last.uploader._upkeep.header.source)  # a state without a founding id has left another
+    old_log = log_name(last.uploader._upkeep.header.source)  # a state without a unique id has left another
     kept = writes_in(checker.restore(log=old_log))
 
     life.store.fault_rate = life.fault_rate

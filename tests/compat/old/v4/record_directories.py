@@ -20,7 +20,7 @@ def run(*arguments):
 
 
 def split_cluster(directory, *options):
-    """Two groups of one node that crashed after their split, and a backup of each. The founder grows with `options`."""
+    """Two groups of one node that crashed after their split, and a backup of each. The first node grows with `options`."""
     with NodeProcess(directory) as home, NodeProcess(directory, "n2") as child:
         home.start_alone()
         wait_until("version 4 or later", lambda: home.status()["machine_version"] >= 4)

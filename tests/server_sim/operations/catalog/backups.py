@@ -32,7 +32,7 @@ class Move(Operation, name="backup-move"):
         stage = self.stage
         self.old, self.new = stage.location, stage.location / "new"
         self.locations, self._counted, self._is_watched = [self.old, self.new], {}, True
-        stage.found()
+        stage.create_cluster()
         self.disturb()
         self._before, self._groups = _stored(stage.wait(stage.leader)), [*stage.groups()]
         Fiber(current_process(), self._watch)
@@ -193,7 +193,7 @@ class Prune(Operation, name="backup-prune"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         self._old_files = [path for path in stage.location.rglob("*") if path.is_file()]
         stage.lose_everything()
         stage.restore()
@@ -215,7 +215,7 @@ class Rollback(Operation, name="backup-rollback"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         index, kept = stage.wait(stage.leader).node.committed.index, set(stage.backed_up)
         stage.back_up()
         self._given_up, stage.backed_up = stage.backed_up - kept, kept

@@ -17,7 +17,7 @@ class ChangePassword(Runbook, name="change-password"):
         stage.password_file.write_text(OLD_PASSWORD)
         for host in stage.hosts:
             host.settings["password"] = OLD_PASSWORD.encode()
-        stage.found()
+        stage.create_cluster()
 
     def steps(self):
         stage = self.stage
@@ -41,7 +41,7 @@ class RotateSecret(Runbook, name="rotate-secret"):
     def prepare(self):
         for host in self.stage.hosts:
             self._install(host, SECRET)
-        self.stage.found()
+        self.stage.create_cluster()
 
     def _install(self, host, secret):
         """Give the machine a file with `secret`, which its running node reads again."""

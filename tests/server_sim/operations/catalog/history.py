@@ -12,7 +12,7 @@ class Purge(Operation, name="history-purge"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         stage.ask("SET", "card", ERASED)
         stage.ask("DEL", "card")
         stage.pause(0.1)

@@ -1,6 +1,6 @@
-"""The commands that found a cluster, or change its members."""
+"""The commands that create a cluster, or change its members."""
 
-from raftkv_cli.commands.init_files import UNFOUNDED_FILE
+from raftkv_cli.commands.init_files import BOOTSTRAP_GUARD_FILE
 from tests.server_sim.ledger import member_named
 from tests.server_sim.operations.operation import Operation
 from tests.server_sim.operations.stage import LOSES_NOTHING
@@ -12,7 +12,7 @@ class Bootstrap(Operation, name="bootstrap"):
 
     def prepare(self):
         stage = self.stage
-        self._marker, settings = stage.root / UNFOUNDED_FILE, stage.root / "operator.toml"
+        self._marker, settings = stage.root / BOOTSTRAP_GUARD_FILE, stage.root / "operator.toml"
         self.words = "bootstrap", "--config", settings
         self._marker.touch()
         settings.touch()
@@ -27,7 +27,7 @@ class Bootstrap(Operation, name="bootstrap"):
     def check(self):
         is_guarded = not (self._marker.exists() and any(host.node for host in self.stage.hosts))
         self.stage.require(
-            is_guarded, LOSES_NOTHING, "after a total loss, the same command would found another cluster"
+            is_guarded, LOSES_NOTHING, "after a total loss, the same command would create another cluster"
         )
 
     def finish(self):
@@ -41,7 +41,7 @@ class Transfer(Operation, name="leader-transfer"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         self._successor = next(host for host in stage.voters if host is not stage.wait(stage.leader))
         self.words = "leader", "transfer", "--to", self._successor.name
 
@@ -55,7 +55,7 @@ class MemberChange(Operation):
     after = ("n1", "n2", "n3")
 
     def prepare(self):
-        self.stage.found()
+        self.stage.create_cluster()
         self.disturb()
         self._before = self._configuration()
 

@@ -12,7 +12,7 @@ class Recover(Operation, name="recover"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         self._former, lost = stage.hosts[0].node.cluster_id, self.lost()
         stage.wipe(*lost)
         stage.start(*lost)

@@ -13,7 +13,7 @@ class Add(Operation, name="shard-add"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         assert stage.run("member", "promote", *NEW_NODES, "--yes") == 0
 
     def is_complete(self):
@@ -33,7 +33,7 @@ class Resume(Add, name="shard-resume"):
 
     def prepare(self):
         stage = self.stage
-        stage.found()
+        stage.create_cluster()
         assert stage.run(*Add.words) == 0
         stage.back_up()
         stage.lose_everything()

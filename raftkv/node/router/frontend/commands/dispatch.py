@@ -286,10 +286,10 @@ class LocalCommands:
         if connection.at_sentinel:
             reply[b"mode"] = b"sentinel"
             del reply[b"role"]
-        if self._first_facts.data_dir:  # ephemeral nodes found their cluster again whenever they all restart
-            reply |= {b"founding": self._replica.machine.founding.hex().encode(), b"epoch": self._first_facts.epoch}
+        if self._first_facts.data_dir:  # ephemeral nodes create their cluster again whenever they all restart
+            reply |= {b"founding": self._replica.machine.unique_id.hex().encode(), b"epoch": self._first_facts.epoch}
         else:
-            reply[b"ephemeral"] = self._replica.machine.founding.hex().encode()
+            reply[b"ephemeral"] = self._replica.machine.unique_id.hex().encode()
         if (shards := self._replica.machine.shards) is not None:
             reply |= {b"group": shards.group.encode(), b"family": shards.family.hex().encode()}
         else:

@@ -334,7 +334,7 @@ def _raft(replica: ReplicaInterface, facts: NodeFacts, counts: Counts) -> Fields
     yield "raft_node", replica.node
     yield "raft_cluster", facts.cluster_name
     yield "raft_cluster_id", facts.cluster_id
-    yield "raft_founding_id", machine.founding.hex()
+    yield "raft_founding_id", machine.unique_id.hex()
     yield "raft_role", str(replica.role)
     yield "raft_term", replica.term
     yield "raft_leader", replica.leader or ""

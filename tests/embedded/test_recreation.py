@@ -1,4 +1,4 @@
-"""Nodes that start without their data directories neither overwrite the real cluster nor, if told so, found another."""
+"""Nodes that start without their data directories neither overwrite the real cluster nor, if told so, create another."""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -81,7 +81,7 @@ def test_a_rolling_restart_returns_to_the_real_cluster(site, real_keys, empty_se
 
 
 @pytest.mark.simulated
-def test_a_snapshot_from_another_founding_sets_the_data_aside(site, monkeypatch):
+def test_a_snapshot_from_another_cluster_sets_the_data_aside(site, monkeypatch):
     """The check in the handshake is turned off. The copy is a directory from which the real cluster runs again."""
     write_and_close(site, "real")
     monkeypatch.setattr(PeerNetwork, "_origin_objection", lambda network, node, origin: None)
@@ -105,7 +105,7 @@ def test_a_snapshot_from_another_founding_sets_the_data_aside(site, monkeypatch)
 
 @pytest.mark.simulated
 def test_two_unmounted_volumes_form_no_majority(site):
-    """The empty nodes neither found a cluster nor elect the real one. The data returns with a second volume."""
+    """The empty nodes neither create a cluster nor elect the real one. The data returns with a second volume."""
     write_and_close(site, "real")
     real = member(site, "n1", "real").start(serving=False)
     empty = [member(site, name, "empty").start(serving=False) for name in NAMES[1:]]
@@ -120,7 +120,7 @@ def test_two_unmounted_volumes_form_no_majority(site):
 
 
 @pytest.mark.simulated
-def test_a_corrupt_log_is_not_repaired_from_another_founding(site):
+def test_a_corrupt_log_is_not_repaired_from_another_cluster(site):
     """That one has other entries with the same index and term. The real nodes then provide the right one."""
     nodes, directory = start_all(site, "real"), site.root / "real" / "n1"
     unflushed = shutil.copytree(directory / "state", site.root / "state")
@@ -152,7 +152,7 @@ def test_a_corrupt_log_is_not_repaired_from_another_founding(site):
 
 
 @pytest.mark.long
-def test_an_existing_cluster_is_not_founded_again(site):
+def test_an_existing_cluster_is_not_created_again(site):
     """One node still has the default setting. Another waits, and joins once nodes with data are back."""
     write_and_close(site, "real")
     forgotten = member(site, "n1", "empty").start(serving=False)

@@ -9,8 +9,8 @@ from structlog.testing import capture_logs
 
 from raftkv import Node
 from raftkv.errors import InvalidSettings, Unavailable
-from raftkv.server.startup import founding
-from raftkv.storage.disk import FOUND_ONCE_PATH, OsDisk
+from raftkv.server.startup import creation
+from raftkv.storage.disk import CREATE_ONCE_PATH, OsDisk
 from raftkv.storage.identity import load_identity, read_identity
 from raftkv.storage.restore_marks import REFUSED_PATH
 from raftkv_cli.devcluster.processes import HOST, Ports
@@ -25,7 +25,7 @@ def site(tmp_path, own_logging):
 
 
 def listen_for(monkeypatch, seconds):
-    monkeypatch.setattr(founding, "listen_seconds", lambda settings: seconds)
+    monkeypatch.setattr(creation, "listen_seconds", lambda settings: seconds)
 
 
 def run(*words):
@@ -33,7 +33,7 @@ def run(*words):
 
 
 @pytest.mark.simulated
-def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site):
+def test_a_node_with_a_disk_joins_only_once_the_first_node_cannot_create_a_cluster_again(site):
     with site.node(), pytest.raises(Unavailable, match='Give n1 initial_cluster_state = "existing"'):
         site.node("n2", join=site.peers["n1"], standby=True, timeout=2).start()
     site.node(initial_cluster_state="existing").start()
@@ -41,16 +41,18 @@ def test_a_node_with_a_disk_joins_only_once_the_founder_cannot_found_again(site)
 
 
 def test_restore_if_empty_binds_the_cluster_even_with_existing(site):
-    def founders(**settings):
-        return founding.founders_of(site.node(initial_cluster_state="existing", **settings)._settings)
+    def initial_members(**settings):
+        return creation.initial_members_of(site.node(initial_cluster_state="existing", **settings)._settings)
 
-    assert founders() == ()
-    assert founders(restore_if_empty=True, backup_to=str(site.root / "backups")) == ("n1",), "the cluster may grow"
+    assert initial_members() == ()
+    assert initial_members(restore_if_empty=True, backup_to=str(site.root / "backups")) == ("n1",), (
+        "the cluster may grow"
+    )
 
 
 @pytest.mark.parametrize(("arguments", "listens"), [({}, False), ({"peer": "127.0.0.1:7101"}, True)])
-def test_a_founder_that_others_can_join_listens_even_at_the_default_address(tmp_path, arguments, listens):
-    assert (founding.founder_wait_s(Node(tmp_path, **arguments)._settings) > 0) is listens
+def test_a_first_node_that_others_can_join_listens_even_at_the_default_address(tmp_path, arguments, listens):
+    assert (creation.first_node_wait_s(Node(tmp_path, **arguments)._settings) > 0) is listens
 
 
 @pytest.mark.simulated
@@ -63,10 +65,10 @@ def test_the_status_of_a_refused_node_names_the_setting(site):
 
 @pytest.mark.simulated
 def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
-    with site.node(grows=True) as founder:
+    with site.node(grows=True) as first_node:
         site.node("n2", join=site.peers["n1"], standby=True).start()
-        eventually(lambda: founder.status().node("n2").applied)
-    assert not (site.root / "n1" / FOUND_ONCE_PATH).exists()
+        eventually(lambda: first_node.status().node("n2").applied)
+    assert not (site.root / "n1" / CREATE_ONCE_PATH).exists()
     peer, client = site.peers["n1"], site.peers["n3"]
     with capture_logs() as logs:
         assert serves(site.node(client=client).start())
@@ -79,7 +81,7 @@ def test_a_node_starts_with_outgrown_settings_and_the_checks_fail(site):
 
 @pytest.mark.simulated
 @pytest.mark.parametrize("state", ["new", "existing"])
-def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, state, monkeypatch):
+def test_a_wiped_first_node_joins_the_cluster_that_dials_it(site, state, monkeypatch):
     """It takes the old cluster's id instead of drawing one, even if it has got its first settings back."""
     with site.node(grows=True):
         site.node("n2", join=site.peers["n1"], standby=True).start()
@@ -91,8 +93,8 @@ def test_a_wiped_founder_joins_the_cluster_that_dials_it(site, state, monkeypatc
 
 
 @pytest.mark.simulated
-def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypatch):
-    """It founds none either."""
+def test_a_wiped_first_node_does_not_join_a_cluster_of_another_name(site, monkeypatch):
+    """It creates none either."""
     with site.node(cluster_name="production", grows=True):
         site.node("n2", join=site.peers["n1"], standby=True).start()
     listen_for(monkeypatch, 30.0)
@@ -101,21 +103,21 @@ def test_a_wiped_founder_does_not_join_a_cluster_of_another_name(site, monkeypat
 
 
 @pytest.mark.simulated
-def test_a_stopped_founder_serves_again_only_when_the_operator_says_so(site):
+def test_a_stopped_first_node_serves_again_only_when_the_operator_says_so(site):
     """Restarts by a supervisor do not let it serve in between, and its data stays."""
-    founder = site.node().start()
-    founder.client.set("key", "value")
+    first_node = site.node().start()
+    first_node.client.set("key", "value")
     site.dial()
-    eventually(lambda: founder._run._stopped)
-    founder.close()
+    eventually(lambda: first_node._run._stopped)
+    first_node.close()
     with pytest.raises(InvalidSettings, match="created a cluster alone"):
-        founder.start(serving=False)
+        first_node.start(serving=False)
     (site.root / "n1" / REFUSED_PATH).unlink()
-    assert founder.start().client.get("key") == b"value"
+    assert first_node.start().client.get("key") == b"value"
 
 
 @pytest.mark.simulated
-def test_a_stray_node_does_not_stop_a_founder_that_has_another_member(site):
+def test_a_stray_node_does_not_stop_a_first_node_that_has_another_member(site):
     node = site.node().start()
     site.node("n2", data_dir=None, join=site.peers["n1"], standby=True).start()
     site.dial()
@@ -142,8 +144,8 @@ def test_settings_may_name_other_members_once_there_has_been_one(site):
 
 
 @pytest.mark.long
-def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
-    """A node that asks to join while the founder listens is not taken for an existing cluster."""
+def test_a_first_node_that_nobody_dials_creates_a_cluster_and_can_be_joined(site):
+    """A node that asks to join while the first node listens is not taken for an existing cluster."""
     joining = site.node("n2", data_dir=None, join=site.peers["n1"], standby=True)
     with ThreadPoolExecutor(1) as pool:
         started = pool.submit(joining.start)
@@ -153,7 +155,7 @@ def test_a_founder_that_nobody_dials_founds_and_can_be_joined(site):
 
 @pytest.mark.long
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_founder_stops_when_another_cluster_dials_it(site, restarted):
+def test_a_first_node_stops_when_another_cluster_dials_it(site, restarted):
     """It acknowledges nothing more and names the way back, also after a restart with a compacted log."""
     node = site.node(compact_entries=1).start()
     node.client.set("key", "value")

@@ -16,11 +16,13 @@ from raftkv.raft.membership import View
 from raftkv.raft.types import Configuration, NodeId
 
 
-def left_behind(founders: Collection[NodeId], configuration: Configuration, disks: Collection[NodeId]) -> set[NodeId]:
-    """Return the members that would outlast a second founding by `founders`. `disks` are those with a data directory."""
-    others = {*configuration.voters, *configuration.learners} - {*configuration.standbys, *founders}
-    is_majority = len(others) > len(set(configuration.voters).intersection(founders))
-    return set(disks).difference(founders) | (others if is_majority else set())
+def left_behind(
+    initial_members: Collection[NodeId], configuration: Configuration, disks: Collection[NodeId]
+) -> set[NodeId]:
+    """Return the members that would outlast a second cluster of `initial_members`. `disks` have a data directory."""
+    others = {*configuration.voters, *configuration.learners} - {*configuration.standbys, *initial_members}
+    is_majority = len(others) > len(set(configuration.voters).intersection(initial_members))
+    return set(disks).difference(initial_members) | (others if is_majority else set())
 
 
 def members_with_disks(record: AttendanceRecord) -> list[NodeId]:
@@ -46,7 +48,8 @@ def check_change(
     Args:
         view: the current membership.
         change: the change that the leader is about to propose.
-        reports: the health of the connected members. The founders meet every quorum, so those of a quorum include one.
+        reports: the health of the connected members. The initial members meet every quorum, so those of a quorum
+            include one.
         is_ephemeral: the node that `change` adds has no disk.
         diskless: the members without a disk, whose successors may have one.
 
@@ -64,8 +67,10 @@ def check_change(
     if not added and (before.voters, before.standbys) == (after.voters, after.standbys):
         return
     for node, report in sorted(reports.items()):
-        if founders := report.founders:
-            left = left_behind(founders, after, () if is_ephemeral else added) - left_behind(founders, before, ())
+        if initial_members := report.initial_members:
+            left = left_behind(initial_members, after, () if is_ephemeral else added) - left_behind(
+                initial_members, before, ()
+            )
             if left:
                 raise InvalidRequest(objection(node, left))
     if view.agreed(dict.fromkeys(reports, 1)) < 1:

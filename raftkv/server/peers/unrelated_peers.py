@@ -1,4 +1,4 @@
-"""Remembers the peers whose data comes from another founding, for the log and the status."""
+"""Remembers the peers whose data comes from a separately created cluster, for the log and the status."""
 
 import time
 from typing import Final
@@ -13,7 +13,7 @@ LOG_AGAIN_SECONDS: Final = 300.0
 MAX_PEERS: Final = 128
 
 
-class OtherFoundings:
+class UnrelatedPeers:
     """The last refusal of each such peer."""
 
     def __init__(self, events: EventLogger) -> None:

@@ -1,4 +1,4 @@
-"""A volume that release 0.2.0 wrote has no founding id, and still survives a second cluster with the same settings."""
+"""A volume that release 0.2.0 wrote has no unique id, and still survives a second cluster with the same settings."""
 
 import contextlib
 
