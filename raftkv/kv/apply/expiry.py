@@ -53,7 +53,7 @@ def _delete_due(changes: Changes, rows: Rows, since_ms: int, limit: int) -> None
     names = _due_rows(changes, rows, _KEY_INDEXES, since_ms, limit + debt.index_rows)
     for name in names:
         due_ms, space, key = decode_index_row(name)
-        row = changes.head(space.value_key(key))
+        row = changes.long_row(space.value_key(key))
         if row is not None and decode_header(row)[1] == due_ms:
             changes.select_space(space)
             changes.expire(key, row)

@@ -29,7 +29,7 @@ from msgspec import Struct
 
 from raftkv.kv.rows.databases import SWAPS_ROW, Space
 from raftkv.kv.rows.encoding import ELEMENTS, HASH, HEADER_BYTES
-from raftkv.kv.rows.store import Writes, stored_head
+from raftkv.kv.rows.store import Writes
 from raftkv.kv.shards.state import SHARDS_ROW
 from raftkv.kv.state.keyspace import Changes
 from raftkv.kv.types.collection import NUMBER_BYTES, PREFIX_BYTES, VALUE_ROW
@@ -194,7 +194,7 @@ class AnswerCache:
             tables = cached[row]
             tables.replies.clear()
             prefix = _element_prefix(rows[row]) if len(tables.items) * _ROWS_PER_MISS > len(rows) else None
-            if prefix is not None and prefix == _element_prefix(stored_head(changes.stored, row)):
+            if prefix is not None and prefix == _element_prefix(changes.stored.get(row)):
                 edited[prefix] = tables
             else:
                 tables.drop_items()

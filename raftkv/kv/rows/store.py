@@ -19,9 +19,6 @@ Writes = dict[bytes, bytes | None]
 Ranges = Sequence[tuple[bytes, bytes]]
 """Key ranges, each start <= key < end."""
 
-Head = tuple[bytes, int]
-"""A value row, or just its header if it holds a long string, and the size of the whole row."""
-
 Part = Literal[0, 1]
 """The `ROW_KEYS` or the `ROW_VALUES`."""
 ROW_KEYS: Final = 0
@@ -42,18 +39,6 @@ class Rows(Protocol):
 
     def count(self, start: bytes, end: bytes) -> int:
         """Count the rows with start <= key < end. May visit every row."""
-
-
-def cached_head(rows: Rows, name: bytes) -> Head | None:
-    """Return the head of the long string in the row `name`, if `rows` have a cache that knows it."""
-    lookup: Callable[[bytes], Head | None] | None = getattr(rows, "cached_head", None)
-    return None if lookup is None else lookup(name)
-
-
-def stored_head(rows: Rows, name: bytes) -> bytes | None:
-    """Return the value row `name`, or just its header if that is cached."""
-    head = cached_head(rows, name)
-    return rows.get(name) if head is None else head[0]
 
 
 def lasting_scan(rows: Rows, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -87,7 +87,7 @@ from raftkv.kv.rows.encoding import (
     raise_truncated,
 )
 from raftkv.kv.rows.ordered_rows import PendingNames
-from raftkv.kv.rows.store import Head, Part, Rows, Writes, cached_head, stored_head
+from raftkv.kv.rows.store import Part, Rows, Writes
 from raftkv.kv.state import deletions
 from raftkv.kv.state.access_log import AccessLog
 from raftkv.kv.state.cleanup_debt import NO_DEBT
@@ -352,7 +352,7 @@ class Keyspace(Values):
         """Yield the expiry times of the selected database's keys in a range of its expiry index."""
         for name, _ in self._rows.scan(start, end):
             due_ms, space, key = decode_index_row(name)
-            value = stored_head(self._rows, space.value_key(key)) if space is self.space else None
+            value = self._rows.get(space.value_key(key)) if space is self.space else None
             if value is not None and decode_header(value)[1] == due_ms:
                 yield due_ms
 
@@ -533,24 +533,6 @@ class Changes(Keyspace, Savepoints):
             self._charge_read(key, value.type, len(value.data))
         return value
 
-    def _cached_head(self, name: bytes) -> Head | None:
-        """Charge as for the whole row: replicas have different caches, and must count the same costs."""
-        if name in self.rows or name.startswith(self.cleared) or (head := cached_head(self._rows, name)) is None:
-            return None
-        if len(name) >> NAME_SHIFT:
-            self.budget.work(len(name) >> NAME_SHIFT)
-        self.read_bytes += head[1]
-        return head
-
-    def head(self, name: bytes) -> bytes | None:
-        """See `Values.head`. Charges and raises exactly like `long_row`."""
-        if self.budget.steps:
-            self.budget.check_read(name)
-        if (head := self._cached_head(name)) is None:
-            return self.long_row(name)
-        self.budget.read(name, head[1])
-        return head[0]
-
     def metadata(self, key: bytes) -> Metadata | None:
         """See `Values.metadata`. Charges and raises exactly like `value` without `joined`."""
         if self.budget.steps:
@@ -580,7 +562,7 @@ class Changes(Keyspace, Savepoints):
         for key in keys:
             name = prefix + xxh3_64_digest(key) + key
             is_free = len(key) <= SHORT_KEY_BYTES and not budget.steps
-            if is_free and not self.cleared and name not in rows and stored_head(store, name) is None:
+            if is_free and not self.cleared and name not in rows and store.get(name) is None:
                 self.lookups += 1
                 self.misses += 1
             elif self.metadata(key) is not None:
@@ -703,7 +685,7 @@ class Changes(Keyspace, Savepoints):
         rows[name] = self._plain_header + data
 
     def _put_chunked(self, name: bytes, data: bytes, expiry_ms: int) -> bytes | None:
-        """Write the value row `name` and the chunks of the string `data`. Return the `head` of the old value."""
+        """Write the value row `name` and the chunks of the string `data`. Return the old value row."""
         key, old = self.space.key_of(name), self._uncharged_row(name)
         if old is not None and old[0] == CHUNKED_STRING:
             string = chunked_string.decode(key, old)
@@ -718,10 +700,10 @@ class Changes(Keyspace, Savepoints):
         return old
 
     def _uncharged_row(self, name: bytes) -> bytes | None:
-        """Like `head`, for a read that not every replica makes."""
+        """Like `long_row`, for a read that not every replica makes."""
         if name in self.rows or name.startswith(self.cleared):
             return self.rows.get(name)
-        row = stored_head(self._rows, name)
+        row = self._rows.get(name)
         if row is not None and len(row) > LONG_BYTES:
             self.budget.read_locally(len(row))
         return row
@@ -1254,7 +1236,7 @@ class Changes(Keyspace, Savepoints):
 
     def _displace(self, name: bytes, stays: bytes | None = None) -> bytes | None:
         """Prepare to overwrite the value row `name`: if it holds a collection other than `stays`, delete
-        its elements. Return its `head`."""
+        its elements. Return its row."""
         if self.rules.chunks_long_strings:  # from then on, reading the string that is overwritten is not charged
             row = self._uncharged_row(name)
             if row is None or row[0] == STRING:
@@ -1262,7 +1244,7 @@ class Changes(Keyspace, Savepoints):
             if row[0] == CHUNKED_STRING:
                 self._displace_chunked(chunked_string.decode(self.space.key_of(name), row), stays)
                 return row
-        row = self.head(name)
+        row = self.long_row(name)
         if row is None or row[0] == STRING:
             return row
         value = decode_value(row)

@@ -23,7 +23,7 @@ from raftkv.kv.rows.encoding import (
     decode_value,
     raise_truncated,
 )
-from raftkv.kv.rows.store import Head, Rows, cached_head
+from raftkv.kv.rows.store import Rows
 from raftkv.kv.state import deletions
 from raftkv.kv.types import chunked_string
 from raftkv.kv.types.chunked_string import ChunkedString, Sliceable
@@ -114,31 +114,17 @@ class Values:
     def charge_string_read(self, key: bytes, size: int) -> None:
         """Charge an entry for having read `size` bytes of the string at `key`."""
 
-    def _cached_head(self, name: bytes) -> Head | None:
-        """Return the head of a long string, if that is known without reading it. Counts the bytes read."""
-        if (head := cached_head(self._rows, name)) is not None:
-            self.read_bytes += HEADER_BYTES
-        return head
-
-    def head(self, name: bytes) -> bytes | None:
-        """Like `long_row` for a value row, but may return only the header of a long string."""
-        head = self._cached_head(name)
-        return self.long_row(name) if head is None else head[0]
-
     def metadata(self, key: bytes) -> Metadata | None:
         """Like `value`, for a command that does not need the data of a string."""
-        name = self.space.value_key(key)
-        head = self._cached_head(name)
-        if head is None and (row := self.row(name)) is not None:
-            self.read_bytes += len(row)
-            head = row, len(row)
+        row = self.row(self.space.value_key(key))
         self.lookups += 1
-        if head is not None:
-            kind, expiry_ms = decode_header(head[0])
+        if row is not None:
+            self.read_bytes += len(row)
+            kind, expiry_ms = decode_header(row)
             if not 0 < expiry_ms < self.clock_ms:
                 if kind == CHUNKED_STRING:
-                    return Metadata(STRING, expiry_ms, chunked_string.length_of(head[0]), head[0], chunked=True)
-                return Metadata(kind, expiry_ms, head[1] - HEADER_BYTES, head[0])
+                    return Metadata(STRING, expiry_ms, chunked_string.length_of(row), row, chunked=True)
+                return Metadata(kind, expiry_ms, len(row) - HEADER_BYTES, row)
         self.misses += 1
         return None
 
@@ -200,7 +186,7 @@ class Values:
 
     def _revision(self, key: bytes, deleted: int) -> int:
         """Return the revision of `key`, given that of its last deletion."""
-        row = self.head(self.space.value_key(key))
+        row = self.long_row(self.space.value_key(key))
         swapped = self._placement()[1]
         gone = max(deleted, self._number(self.space.cleared_row), swapped)
         if row is None:

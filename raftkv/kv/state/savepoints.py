@@ -14,7 +14,7 @@ from itertools import islice
 from raftkv.kv.limits.size_limits import SizeLimits
 from raftkv.kv.rows.databases import placements, space_of_value
 from raftkv.kv.rows.encoding import ELEMENTS
-from raftkv.kv.rows.store import Writes, stored_head
+from raftkv.kv.rows.store import Writes
 from raftkv.kv.state.access_log import AccessLog
 from raftkv.kv.state.keyspace_values import Values
 from raftkv.kv.state.pending_keys import PendingKeys
@@ -70,7 +70,7 @@ class Savepoints(Values):
                 before.setdefault(*each)
         for name in reversed([*islice(reversed(self.rows), len(self.rows) - self._mark)]):
             if space_of_value(name) is not None:
-                before[name] = None if name.startswith(self.cleared) else stored_head(self._rows, name)
+                before[name] = None if name.startswith(self.cleared) else self._rows.get(name)
         spaces = [number for number, _ in placements(self._swaps())]
         for name, row in before.items():
             if (space := space_of_value(name)) is not None:
