@@ -18,7 +18,7 @@ ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-ch
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("extent", ["short", pytest.param("whole", marks=pytest.mark.exhaustive)])
 def test_a_reader_follows_the_start_page_and_the_readme(tmp_path, extent):
-    """Every block runs, except for the installation and `make`. The short run has no benchmark."""
+    """Every command runs on a terminal, except for the installation and `make`. The short run has no benchmark."""
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"], "/usr/sbin"])
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
     environment |= {"PATH": path, "TMPDIR": str(tmp_path)}

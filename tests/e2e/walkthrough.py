@@ -3,10 +3,12 @@
 It uses the default ports and leaves processes running, so it must be the first process of its own network and PID namespaces.
 """
 
+import contextlib
 import os
 import re
 import subprocess
 import sys
+import termios
 import threading
 import time
 from pathlib import Path
@@ -14,12 +16,40 @@ from pathlib import Path
 DEADLINE_S = 400
 
 
+class Terminal:
+    """A shell command on a pseudo-terminal of its own, because commands print other things into a pipe."""
+
+    def __init__(self, command):
+        sys.stderr.write(f"$ {command}\n")
+        self.command, self.received = command, b""
+        screen, device = os.openpty()
+        termios.tcsetwinsize(device, (24, 80))
+        self.process = subprocess.Popen(["sh", "-c", command], stdin=device, stdout=device, stderr=device)
+        os.close(device)
+        self.reader = threading.Thread(target=self.read, args=[screen], daemon=True)
+        self.reader.start()
+
+    def read(self, screen):
+        with open(screen, "rb", buffering=0) as file, contextlib.suppress(OSError):  # EIO once it is closed
+            while data := file.read(4096):
+                self.received += data
+                sys.stderr.buffer.write(data)
+                sys.stderr.flush()
+        self.process.wait()  # reap it, as a shell would
+
+    @property
+    def text(self):
+        """What the screen has shown so far, without colours."""
+        return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]|\r", "", self.received.decode(errors="replace"))
+
+    def finish(self):
+        self.reader.join(DEADLINE_S)
+        assert self.process.returncode == 0, self.command
+        return self.text
+
+
 def run(command):
-    sys.stderr.write(f"$ {command}\n")
-    done = subprocess.run(["sh", "-c", command], stdout=subprocess.PIPE, text=True, check=False)
-    sys.stderr.write(done.stdout)
-    done.check_returncode()
-    return done.stdout
+    return Terminal(command).finish()
 
 
 def wait_for(command):
@@ -58,10 +88,17 @@ class Reader:
                 self.output = run(command)
 
     def start_cluster(self, command):
-        assert self.cluster is None or self.cluster.wait(DEADLINE_S) == 0
-        self.cluster = subprocess.Popen(["sh", "-c", command])
-        threading.Thread(target=self.cluster.wait, daemon=True).start()  # reap it, as a shell would
+        if self.cluster is not None:
+            self.cluster.finish()
+        self.cluster = Terminal(command)
         wait_for("raftkv health | grep -w healthy")
+        assert "127.0.0.1:7001, 127.0.0.1:7002, 127.0.0.1:7003" in self.cluster.text
+
+    def check_log_lines(self, page):
+        """A reader who is told to wait for a log line, such as `role=leader`, must get to see it."""
+        prose = re.sub(r"(?ms)^```.*?^```$", "", page)
+        for line in re.findall(r"\blogs\s+`([^`]+)`", prose):
+            assert line in self.cluster.text, f"the cluster's terminal never shows {line}"
 
     def kill_leader(self, command):
         pid = re.search(r"(?m)^\W*n\d\W+leader\s+(\d+)", self.output)[1]
@@ -77,6 +114,8 @@ if __name__ == "__main__":
     run("ip link set lo up")
     reader = Reader()
     for page in sys.argv[1:]:
-        for language, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", Path(page).read_text(encoding="utf-8")):
+        text = Path(page).read_text(encoding="utf-8")
+        for language, block in re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", text):
             if language != "text":  # sample output
                 getattr(reader, language)(block)
+        reader.check_log_lines(text)
