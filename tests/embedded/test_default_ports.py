@@ -29,7 +29,7 @@ def occupy(address):
     return socket.create_server((host, int(port)))
 
 
-def test_a_lone_node_neither_holds_nor_needs_the_peer_port(site):
+def test_a_single_node_cluster_neither_holds_nor_needs_the_peer_port(site):
     with capture_logs() as logs:
         with occupy(site.peers["n1"]), bare(site) as node:
             assert site.peers["n3"] in node.url
@@ -40,7 +40,7 @@ def test_a_lone_node_neither_holds_nor_needs_the_peer_port(site):
 
 @pytest.mark.long
 @pytest.mark.parametrize("restores", [False, True])
-def test_a_lone_node_whose_cluster_exists_needs_no_peer_port(site, restores):
+def test_an_existing_single_node_cluster_needs_no_peer_port(site, restores):
     (backups := site.root / "backups").mkdir()
     settings = {"backup_to": backups, "restore_if_empty": True} if restores else {}
     with bare(site, **settings) as node:
