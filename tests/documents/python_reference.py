@@ -6,6 +6,7 @@ import functools
 import importlib
 import inspect
 import re
+from pathlib import Path
 
 from raftkv import errors
 from raftkv.client.commands import Commands
@@ -213,6 +214,14 @@ def _errors():
     return ["# raftkv.errors", "", *_text(errors.__doc__), note, "", *sections]
 
 
+def _django():
+    """The module is not imported, because that needs Django and its settings."""
+    source = Path(errors.__file__).with_name("tasks") / "django.py"
+    text = ast.get_docstring(ast.parse(source.read_text(encoding="utf-8")))
+    note = "[The tasks guide](../guides/tasks.md#django) shows how to set the backend up."
+    return ["# raftkv.tasks.django", "", *_text(text), note, ""]
+
+
 def _commands():
     lines = [_COMMANDS]
     client = _described()["api-client.md"][0]
@@ -230,6 +239,7 @@ def _index():
         links = [f"[`{_name(value)}`]({page}#{anchor(_paths()[value])})" for value in others]
         rows.append((f"[{_paths()[main]}]({page})", ", ".join(links)))
     rows.insert(2, ("[Client commands](api-commands.md)", "`get`, `set`, …"))
+    rows.append(("[raftkv.tasks.django](api-django.md)", "the backend for Django's tasks, and `context.job`"))
     rows.append(("[raftkv.errors](api-errors.md)", "the exceptions"))
     return [_HEAD, *table(("page", "also describes"), rows), _NOTATION]
 
@@ -238,6 +248,7 @@ PAGES = {
     "python-api.md": _index,
     **{page: functools.partial(_page, page) for page in CONTENTS},
     "api-commands.md": _commands,
+    "api-django.md": _django,
     "api-errors.md": _errors,
 }
 
