@@ -133,6 +133,31 @@ def test_a_host_after_h_is_not_a_request_for_help(name):
     assert run(*name.split(), "-h").exit_code == 0
 
 
+@pytest.mark.parametrize(
+    "words", ["get a --port 7002", "status --port=7002", "shell -p 7002 ping", "member list --host db", "get --url u a"]
+)
+def test_another_programs_option_for_the_address_leads_to_server(words):
+    result = run(*words.split())
+    assert result.exit_code == 2
+    assert "--server HOST:PORT" in result.stderr
+    assert "--password" not in result.stderr
+
+
+def test_a_command_without_server_does_not_advise_it():
+    assert "--server" not in run("version", "--port", "7002").stderr
+
+
+@pytest.mark.parametrize("name", ["hset", "LPUSH", "ping", "keys", "raftkv.status", "GET"])
+def test_a_redis_command_leads_to_the_shell(name):
+    result = run(name, "key")
+    assert result.exit_code == 2
+    assert f"`raftkv shell {name} " in result.stderr
+
+
+def test_a_mistyped_command_still_leads_to_the_similar_one():
+    assert "'health'" in run("helth").stderr
+
+
 @pytest.mark.parametrize("words", ["lock job df -h", "lock job backup --help", "elect job backup -h db"])
 def test_a_help_option_inside_the_locked_command_is_refused(words):
     """Otherwise cron would see success although nothing ran."""
