@@ -270,7 +270,7 @@ def _rejects_connections(address: Address, settings: Settings) -> bool:
         with DirectConnection(str(address), timeout_s=_PROBE_S, tls=settings.tls) as connection:
             connection.call("PING")
     except Unreachable as error:
-        return error.is_tls_failure
+        return error.is_tls_failure or error.is_peer_port
     except ReplyError as error:
         return error.code == "ERR"
     return False

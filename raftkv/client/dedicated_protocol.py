@@ -264,6 +264,8 @@ class DedicatedProtocol:
                     self.known = commands_in(answer)
                     return None if self.known else f"{slot.address} did not list its commands: {str(answer)[:200]}"
             failures += 1
+            if core.is_hopeless(failures):
+                break
             yield from self._pause(failures, deadline_s)
         return problem
 

@@ -29,7 +29,7 @@ class Unreachable(RaftkvError):
     """
 
     definite = False
-    is_tls_failure = False
+    is_tls_failure = is_peer_port = False
 
 
 class DirectConnection:
@@ -89,7 +89,12 @@ class DirectConnection:
         outcome = self._conn.do(Exchange(data, len(commands), self._timeout_s, math.inf))
         if isinstance(outcome, Broken):
             raise self._fail(outcome)
-        return cast("list[Answer]", outcome)
+        answers = cast("list[Answer]", outcome)
+        if answers and isinstance(answers[0], ReplyError) and answers[0].code == "WRONGPORT":
+            error = self._fail(Broken(str(answers[0])))  # no `ReplyError`, because another address may be right
+            error.is_peer_port = True
+            raise error
+        return answers
 
     def _fail(self, outcome: Broken) -> Unreachable:
         self.close()

@@ -368,10 +368,29 @@ class Incoming(Connection):
 
     _link: LinkEvents | None = None
     _answering: asyncio.Future[None] | None = None
+    _has_received = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.network.handshake_started(self)
+
+    def data_received(self, data: bytes) -> None:
+        is_first, self._has_received = not self._has_received, True
+        if is_first and data.startswith(b"*") and not self.ended:  # a RESP request; no frame begins so
+            self._refuse_client(requests=1 + data.count(b"\r\n*"))
+        else:
+            super().data_received(data)
+
+    def _refuse_client(self, requests: int) -> None:
+        """Name the client port, which the handshake also shows to anyone. A client awaits a reply to each request."""
+        info = self.network.info
+        has_port = info.client_address and not info.client_address.endswith(":0")
+        advice = f"clients connect to {info.client_address}" if has_port else "that node has no client port"
+        self._write(f"-WRONGPORT this is the peer port of {info.node}; {advice}\r\n".encode() * requests)
+        self.reason = "a client has connected to the peer port"
+        self.network.refused(self, self.reason)
+        self._finish()
+        self.transport.close()
 
     def _shake_hands(self, payload: Payload) -> None:
         if self._handshake.peer is None or payload.kind != KIND_OPERATOR or self._answering is not None:
