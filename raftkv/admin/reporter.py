@@ -26,7 +26,6 @@ class Hint(Enum):
     IMPORT_REDIS = "import redis", ("db",)
     DELETE_REGISTRY_KEY = "del --registry", ()
     REMOVE_DIRECTORY = "fs rm -r", ()
-    LEADER_TRANSFER = "leader transfer", ("group",)
     MEMBER_LIST = "member list", ("group",)
     MEMBER_DEMOTE = "member demote", ("group",)
     MEMBER_REMOVE = "member remove", ("group",)

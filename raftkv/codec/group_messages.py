@@ -24,7 +24,7 @@ class GroupBackup(Struct, frozen=True, array_like=True):
         location: its stored `backup_to`, or empty.
         is_moving: it has yet to finish a move there.
         has_arrived: it has finished that, or has a verified backup there.
-        machine_version: the version in force, which decides the releases that can lead the group.
+        machine_version: the version in force. Release 3.0 begins no move without it.
     """
 
     location: Annotated[str, Meta(max_length=1_000)]
@@ -43,7 +43,7 @@ class Report(Struct, frozen=True, array_like=True, tag=1):
         others: the members of third groups that the receiver may not know.
         cluster_id: differs between the copies of a group that restores and forced recoveries create.
         settings: those that must be the same in all groups, or their hashes.
-        backup: missing before release 3.0.
+        backup: None until the leader's backup service has started.
     """
 
     family: UniqueId

@@ -1,9 +1,12 @@
 """The settings and the simulated environment that all nodes of a cluster share."""
 
+from typing import Final
+
 from msgspec import Struct
 
 from raftkv.kv.apply.deferral import ENTRY_LOAD
 from raftkv.kv.types.chunked_string import CHUNKING, Chunking
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.membership.autopilot import AutopilotSettings
 from raftkv.node.replica.interfaces import ReplicaSettings
 from raftkv.node.router.interfaces import RouterSettings
@@ -14,6 +17,9 @@ from raftkv.sim.env.clock import Schedule
 from raftkv.sim.env.network import SimNetwork
 from raftkv.sim.trace import Trace
 from raftkv.storage.wal.wal import WalSettings
+
+PREVIOUS_VERSION: Final = MACHINE_VERSION - 1
+"""The oldest live version of simulated nodes, even if no real cluster may run at it, so that they can hold a version."""
 
 
 class Tuning(Struct, frozen=True, kw_only=True):

@@ -46,7 +46,6 @@ CASES = {
     Hint.IMPORT_REDIS: Case("redis://{}", "1 key"),
     Hint.DELETE_REGISTRY_KEY: Case("unrelated", "1"),
     Hint.REMOVE_DIRECTORY: Case("/models", ""),
-    Hint.LEADER_TRANSFER: Case("--to n1", "n1 is unreachable", 1),
     Hint.MEMBER_LIST: Case("", "n3"),
     Hint.MEMBER_DEMOTE: Case("n1", "voters: n2, n3; standbys: n1"),
     Hint.MEMBER_REMOVE: Case("n1", "voters: n2, n3\n"),

@@ -433,9 +433,9 @@ def test_declared_limits_untyped_arguments_and_dropped_replies_are_kept(release,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("release", "version", "hold"), [("2.0.0", 8, 9), ("3.0.0", 9, 9), ("3.0.0", 9, 10)])
-def test_a_directory_that_was_held_opens_whole_and_rises_to_the_held_version(release, version, hold, tmp_path):
+@pytest.mark.parametrize(("release", "version"), [("2.0.0", 8), ("3.0.0", 9)])
+def test_a_directory_that_was_held_opens_whole_and_rises_to_the_oldest_live_version(release, version, tmp_path):
     contents, client = restore(release, f"held_at_version_{version}", tmp_path), free_address()
-    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address(), max_machine_version=hold) as node:
+    with raftkv.Node(tmp_path / "n1", client=client, peer=free_address()) as node:
         features.check(client, contents)
-        assert node.status().machine_version == hold
+        assert node.status().machine_version == 10

@@ -37,7 +37,7 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     quota_bytes: int | None = None
     """The size beyond which the state may not grow."""
     oldest_live_version: int = OLDEST_LIVE_VERSION
-    """The lowest machine version that this node writes as a leader. The simulator lowers it, to write an old log."""
+    """The lowest machine version that this node writes as a leader. The simulator lowers it, to test upgrades."""
     max_machine_version: int | None = None
     """The highest machine version that this node allows for the cluster; None for the newest that it supports."""
 

@@ -18,7 +18,7 @@ from raftkv.codec.operator_requests import (
     encode_operator_message,
 )
 from raftkv.errors import BackupError, InvalidRequest, ProtocolError, RaftkvError, Unavailable, Uncertain
-from raftkv.kv.versions import MACHINE_VERSION
+from raftkv.kv.versions import MACHINE_VERSION, OLDEST_LIVE_VERSION
 from raftkv.server.config.settings import Address, NodeSettings
 from raftkv.server.encryption.tls import NodeTls
 from raftkv.server.encryption.tls_stream import TlsError
@@ -48,11 +48,11 @@ async def connect(
 
     Raises:
         Unavailable: it does not answer.
-        InvalidRequest: it refuses the credentials, or another node answers.
+        InvalidRequest: it refuses the credentials, its release is too old, or another node answers.
     """
     own = Hello(PROTOCOL_VERSION, b"", as_name, 0, 0, 0, "", "", secrets.token_bytes(NONCE_BYTES))
     own = replace(own, machine_version=MACHINE_VERSION)
-    handshake = Handshake(own, secret, "", lambda hello: None, other_secrets=other_secrets)
+    handshake = Handshake(own, secret, "", _too_old, other_secrets=other_secrets)
     try:
         async with asyncio.timeout(INQUIRY_SECONDS):
             inquiry, hello = await open_inquiry(handshake, tls, address, host, has_request=has_request)
@@ -64,6 +64,11 @@ async def connect(
         inquiry.transport.close()
         raise InvalidRequest(f"{hello.node} answers at {address}, the address of {name}")
     return inquiry, hello
+
+
+def _too_old(hello: Hello) -> str | None:
+    is_too_old = hello.machine_version < OLDEST_LIVE_VERSION
+    return "its release is too old for this one; upgrade it, or use that release's command" if is_too_old else None
 
 
 async def exchange[Wanted: Reply](

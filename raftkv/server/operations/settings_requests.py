@@ -101,10 +101,6 @@ class SettingsRequests:
         self._authorize(request.wanted)
         if self._runtime.halted:
             raise Unavailable(f"{self._own.name} is stopping")
-        if self._ends_move(request.wanted):
-            raise Busy(self._backups.fault() or "the leader has not finished moving the backup")
-        if request.wanted.moving_from and request.expected.moving_from is None:
-            self._backups.move.check_beginning()
         entry = self._node.settings.propose(request.expected, request.wanted, monotonic_ms())
         self._node.driver.wake()
         while replica.applied_index < entry.index:
@@ -118,11 +114,11 @@ class SettingsRequests:
     async def _mark_moved(self, request: MarkMoved) -> Unmarked:
         stored = self._node.settings.followed
         if stored.moving_from is None:
-            return Unmarked([], has_ended=True)
-        if request.expected not in (None, stored):
+            return Unmarked([])
+        if request.expected != stored:
             raise Busy("another command has changed the settings meanwhile")
         reasons = await self._backups.move.watch(stored, abandons_old=request.abandons_old)
-        return Unmarked([*map(as_reason, reasons)], has_ended=True)
+        return Unmarked([*map(as_reason, reasons)])
 
     async def _check_vacant(self, where: str) -> None:
         from raftkv.backup.upload.requests import CheckVacant
@@ -133,12 +129,6 @@ class SettingsRequests:
                 await asyncio.to_thread(worker.call, CheckVacant(self._exports.describe_present()))
             finally:
                 has_ended = True
-
-    def _ends_move(self, wanted: ClusterSettings) -> bool:
-        """The command of release 2.0 ends a move itself, even that of another command, and even without the marks."""
-        stored = self._replica.machine.settings
-        is_ended = stored.moving_from is not None and wanted.moving_from is None
-        return is_ended and wanted.backup_to == stored.backup_to and bool(stored.backup_to or self._own.backup_to)
 
 
 def _protected(settings: ClusterSettings) -> tuple[object, ...]:

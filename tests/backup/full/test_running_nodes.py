@@ -30,31 +30,23 @@ def fill(node, value, keys=1500):
 
 
 @pytest.mark.simulated
-@pytest.mark.parametrize("version", [9, 10])
-def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path, version):
+def test_a_backup_restores_as_a_cluster_that_others_join(tmp_path):
     """Keys, TTLs and the machine version survive, later writes do not, and a key file may have a BOM."""
     (tmp_path / "key").write_bytes(PASSPHRASE)
     (tmp_path / "key.txt").write_text(PASSPHRASE.decode() + "\r\n", "utf-16")
-    with node_at(tmp_path / "live", max_machine_version=version) as live:
+    with node_at(tmp_path / "live") as live:
         live.client.set("expires", "soon", ex=1000)
         live.client.rpush("list", "a", "b")
         run("create", tmp_path / "backup", "--server", address(live), "--key-file", tmp_path / "key")
         live.client.set("later", "lost")
-    node = restored(
-        tmp_path / "backup",
-        tmp_path / "r1",
-        "--key-file",
-        tmp_path / "key.txt",
-        max_machine_version=version,
-        grows=True,
-    )
+    node = restored(tmp_path / "backup", tmp_path / "r1", "--key-file", tmp_path / "key.txt", grows=True)
     join = str(node._settings.peer)
-    with node, node_at(tmp_path / "r2", name="r2", join=join, max_machine_version=version) as joined:
+    with node, node_at(tmp_path / "r2", name="r2", join=join) as joined:
         assert joined.client.rpush("list", "c") == 3
         assert joined.client.get("later") is None
         assert 900 < joined.client.ttl("expires") <= 1000
         with DirectConnection(address(joined)) as connection:
-            assert json.loads(connection.call("RAFTKV.BACKUP", "BEGIN"))["machine_version"] == version
+            assert json.loads(connection.call("RAFTKV.BACKUP", "BEGIN"))["machine_version"] == 10
 
 
 @pytest.mark.long

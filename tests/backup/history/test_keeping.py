@@ -2,7 +2,6 @@
 
 import json
 import random
-from dataclasses import replace
 
 import pytest
 
@@ -11,8 +10,10 @@ from raftkv.backup.history import archive, keeper
 from raftkv.backup.history.protocol import Cursor, Place, ReadHash
 from raftkv.client.direct import DirectConnection
 from raftkv.errors import DiskFull, InvalidRequest
-from raftkv.kv.versions import MACHINE_VERSION, OLDEST_LIVE_VERSION
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.replica.disk_space import DiskSpace
+from raftkv.node.replica.interfaces import ReplicaSettings
+from raftkv.server import node_config
 from raftkv.storage.state.directory import StateDirectory
 from raftkv.storage.state.reclaim import Reclaimer
 from raftkv.storage.wal.wal import Wal
@@ -46,7 +47,9 @@ def test_every_node_rebuilds_what_a_model_had(monkeypatch, seed):
     """Across compactions, a version raise, restarts, kills and a snapshot, which leaves a gap on one node only."""
     monkeypatch.setattr(archive, "SPAN_ENTRIES", 60)
     rng, model, expected = random.Random(seed), {}, {}
-    with Cluster(compact_entries=40, max_machine_version=OLDEST_LIVE_VERSION) as cluster:
+    held = dict.fromkeys(("oldest_live_version", "max_machine_version"), MACHINE_VERSION - 1)
+    monkeypatch.setattr(node_config, "ReplicaSettings", lambda **given: ReplicaSettings(**given | held))
+    with Cluster(compact_entries=40) as cluster:
 
         def write(count):
             for _ in range(count):
@@ -56,9 +59,9 @@ def test_every_node_rebuilds_what_a_model_had(monkeypatch, seed):
                 expected[cluster.client.execute("RAFTKV.REVISIONS", "hash")[0]] = dict(model)
 
         write(70)
+        assert status(cluster.leader)["machine_version"] == MACHINE_VERSION - 1
+        del held["max_machine_version"]
         for node in cluster.nodes:
-            tuning = replace(node._settings.tuning, max_machine_version=MACHINE_VERSION)
-            node._settings = replace(node._settings, tuning=tuning, called=str)
             cluster.restart(node)
             write(5)
         eventually(lambda: all(status(node)["machine_version"] == MACHINE_VERSION for node in cluster.nodes))

@@ -24,10 +24,10 @@ WHOLE: dict[str, Value] = {
     "secret_file": "secret", "second_secret_file": "secret", "insecure": True, "log_format": "json", "log_level": "debug", "max_connections": 11,
     "max_output_bytes": 20_000_000, "max_bytes_in_flight": 30_000_000, "request_timeout_ms": 400, "election_timeout_ms": 500,
     "compact_entries": 9, "compact_bytes": 99, "snapshot_bytes_per_second": 7_000_000,
-    "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 9,
+    "leader_priority": 20, "leader_moves_after_ms": 2_000, "remove_member_after_ms": 6_000, "min_voters": 5, "max_machine_version": 10,
     "initial_cluster_state": "existing", "restored": True, "trust_copy": "copy-1f0c93ab",
 }  # fmt: skip
-"""Node settings that all differ from their defaults."""
+"""Node settings that differ from their defaults, if they have another value."""
 
 
 def commands(
@@ -49,7 +49,7 @@ def some_values(setting: Setting) -> list[Value]:
     """Return distinct sample values for `setting`. For a range, the first and last are its bounds."""
     kind = setting.type
     if isinstance(kind, click.IntRange) and kind.min is not None and kind.max is not None:
-        return [kind.min, kind.min + 1, kind.max - 1, kind.max]
+        return [kind.min, kind.min + 1, kind.max - 1, kind.max] if kind.min < kind.max else [kind.min]
     if isinstance(kind, click.Choice):
         return [str(choice) for choice in kind.choices]
     if isinstance(kind, click.types.BoolParamType):

@@ -59,7 +59,7 @@ def test_a_number_that_is_too_long_to_be_shown_is_refused(tmp_path: Path) -> Non
 
 
 def test_a_hold_below_the_oldest_live_version_is_refused_with_its_upgrade_step(tmp_path: Path) -> None:
-    result = run("config", "check", "--config", str(written(tmp_path, toml(PLAIN | {"max_machine_version": 7}))))
+    result = run("config", "check", "--config", str(written(tmp_path, toml(PLAIN | {"max_machine_version": 9}))))
     assert result.exit_code == 1
     assert "set it to that, or remove it" in " ".join(result.output.split())
 
@@ -102,9 +102,9 @@ def test_the_option_counts_before_the_variable_before_the_file(
 ) -> None:
     """Of two places that differ, the one that counts more has its way, whichever value it has; without any there is the default."""
     values = some_values(setting)
-    assert len(values) > 1
+    assert len(values) > 1 or setting.key == "max_machine_version"
     for value in values:
-        other = next(one for one in values if one != value)
+        other = next((one for one in values if one != value), value)
         file = written(tmp_path, toml({setting.key: value}))
         other_file = written(tmp_path, toml({setting.key: other}), "other.toml")
         variable, other_variable = ({setting.variable: as_text(one)} for one in (value, other))
@@ -255,7 +255,6 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
             history_ms=0,
             history_bytes=2 << 20,
             quota_bytes=8 << 20,
-            max_machine_version=9,
         ),
     )
     least = started_with(written(tmp_path, toml(PLAIN)))
@@ -265,7 +264,7 @@ def test_a_file_alone_is_enough(tmp_path: Path) -> None:
     contradictory = "join", "standby", "voters", "tls_optional", "backup_log_ms", "restore_if_empty", "take_over"
     for changed, by_default in ((node, least), (node.limits, least.limits), (node.tuning, least.tuning)):
         for field in user_fields(type(changed)):
-            if field.name not in PLAIN and field.name not in contradictory:
+            if field.name not in (*PLAIN, *contradictory, "max_machine_version"):  # that has only one value
                 assert getattr(changed, field.name) != getattr(by_default, field.name), "this test forgets a setting"
 
 

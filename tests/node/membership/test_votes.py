@@ -3,10 +3,8 @@
 import itertools
 
 import pytest
-from msgspec.structs import replace
 
 from raftkv.codec.attendance import MemberKind
-from raftkv.codec.peer_messages import LeaveRequest
 from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.membership.attendance import MISSING_MS
 from raftkv.node.membership.votes import reassign
@@ -265,17 +263,3 @@ def test_a_paused_autopilot_moves_no_silent_vote():
         follower_of(scene).kill()
         scene.run(5_000)
         assert scene.configuration.voters == FIRST
-
-
-@pytest.mark.long
-def test_a_node_with_a_disk_does_not_ask_release_2_0_to_take_its_vote():
-    """That release would take it for an ephemeral node, and demote it without a successor."""
-    with running(3, voters=3) as scene:
-        node, sent = follower_of(scene), []
-        for other in (scene.nodes[name] for name in FIRST if name != node.name):
-            report = other.node.health.own_report
-            other.node.health.own_report = lambda digests, report=report: replace(report(digests), voters=None)
-        scene.run(500)
-        node.node.leaving._send = lambda to, message: sent.append(message)
-        scene.close(node)
-        assert not [message for message in sent if isinstance(message, LeaveRequest)]

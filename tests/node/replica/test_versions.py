@@ -229,7 +229,7 @@ def test_a_node_without_a_leader_does_not_know_the_version_of_the_cluster():
     assert node.replica.versions.current is None
 
 
-@pytest.mark.parametrize(("reported", "current"), [(None, None), (1, None), (9, 9)])
+@pytest.mark.parametrize(("reported", "current"), [(None, None), (1, None), (10, 10)])
 def test_an_empty_follower_takes_the_version_from_its_leader(reported, current):
     node = SingleReplica([Entry(1, 1, EntryKind.NOOP, b"")])
     node.replica.receive("n2", Heartbeat("n2", "n1", 1, 2, 0, 1))

@@ -31,7 +31,7 @@ def test_other_node_settings_are_reported_too(caplog, setting):
 
 
 def test_real_options_and_those_of_a_program_are_not_reported(caplog):
-    SyncObjConf(password="secret", journalFile="journal", maxMachineVersion=9, restored=True, colour="blue")
+    SyncObjConf(password="secret", journalFile="journal", maxMachineVersion=10, restored=True, colour="blue")
     assert caplog.records == []
 
 

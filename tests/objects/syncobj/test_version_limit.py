@@ -1,22 +1,15 @@
-"""A PySyncObj program can hold the machine version back."""
+"""A PySyncObj program's limit on the machine version reaches its node."""
 
 import pytest
 
-from raftkv.kv.versions import MACHINE_VERSION
-from raftkv.objects.syncobj import member
+from raftkv.errors import InvalidSettings
+from raftkv.kv.versions import OLDEST_LIVE_VERSION
 
 
-@pytest.mark.parametrize(("conf", "limit"), [({}, MACHINE_VERSION), ({"maxMachineVersion": 9}, 9)])
-def test_the_version_limit_reaches_the_node(make, monkeypatch, conf, limit):
-    """Without the argument the node allows the newest version."""
-    limits = []
-    create = member.Member._node
+def test_the_oldest_live_version_is_accepted(make):
+    make(maxMachineVersion=OLDEST_LIVE_VERSION).add(sync=True)
 
-    def record(self, *arguments):
-        node = create(self, *arguments)
-        limits.append(node._settings.tuning.max_machine_version)
-        return node
 
-    monkeypatch.setattr(member.Member, "_node", record)
-    make(**conf).add(sync=True)
-    assert limits == [limit]
+def test_a_lower_limit_is_refused(make):
+    with pytest.raises(InvalidSettings, match="set it to that, or remove it"):
+        make(maxMachineVersion=OLDEST_LIVE_VERSION - 1)

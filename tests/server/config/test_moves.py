@@ -1,21 +1,13 @@
 """Moves of the backup that cannot end at once. The server's simulation interrupts them at each step."""
 
-import asyncio
 from contextlib import contextmanager
 from unittest import mock
 
 import pytest
-from msgspec.structs import replace
 
-from raftkv.admin.peer_ports import PeerPorts
 from raftkv.backup.stores.location import LocalDirectory
 from raftkv.backup.stores.moved import MOVED_FILE, record_move
-from raftkv.backup.upload import requests
-from raftkv.codec.operator_requests import Done, ReadSettings, SettingsReport, StoreSettings
-from raftkv.errors import Unavailable
-from raftkv.net.addresses import Address
-from raftkv.server.backup.move import BackupMove
-from tests.server.config.nodes import SECRET, Nodes, command, holds
+from tests.server.config.nodes import Nodes, command, holds
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("own_logging")]
 
@@ -53,13 +45,8 @@ def test_no_write_counts_until_the_old_location_is_marked_or_abandoned(tmp_path)
 
 
 def test_only_the_leader_ends_a_move_and_needs_no_command_for_it(tmp_path):
-    """The command of release 2.0 asks for the end after a mere warning."""
     with cluster(tmp_path) as nodes:
         with blocked_move(nodes) as new:
-            ports = PeerPorts({"n1": Address.parse(nodes.peers["n1"], what="n1")}, SECRET, None)
-            stored = asyncio.run(ports.ask("n1", ReadSettings(), SettingsReport)).stored
-            with pytest.raises(Unavailable):
-                asyncio.run(ports.ask("n1", StoreSettings(stored, replace(stored, moving_from=None)), Done))
             nodes.stop("n1")
         nodes.start("n1")
         nodes.save("third")
@@ -71,16 +58,3 @@ def test_a_survivor_that_has_missed_a_move_is_not_recovered_offline(tmp_path):
         nodes.save("first")
     record_move(LocalDirectory(tmp_path / "old"), "raftkv", "s3://new")
     assert "s3://new" in command("recover", "--data-dir", tmp_path / "n1", "--cluster-name", "raftkv", exit_code=1)
-
-
-def test_while_release_2_could_lead_no_move_begins_and_its_own_move_gets_no_arrival_mark(tmp_path):
-    """Such a leader would count writes in a location that refuses restores."""
-    new = tmp_path / "old" / "new"
-    with cluster(tmp_path, max_machine_version=9) as nodes, mock.patch.object(requests, "arrive") as arrive:
-        nodes.save("first")
-        assert "max_machine_version on n1" in nodes.config("set", "backup_to", new, exit_code=1)
-        assert not new.exists()
-        with mock.patch.object(BackupMove, "check_beginning"):
-            nodes.config("set", "backup_to", new)
-        assert holds(new, "first")
-        arrive.assert_not_called()

@@ -1,8 +1,5 @@
 """The rules of the stored settings that need no running node."""
 
-from contextlib import nullcontext
-from unittest import mock
-
 import pytest
 
 from raftkv.backup.continuous.header import Header
@@ -12,7 +9,7 @@ from raftkv.backup.stores.stored_location import resolve, stored_form
 from raftkv.backup.upload.moving import check_vacant, leave
 from raftkv.backup.upload.requests import Open, RecordMove, Session
 from raftkv.codec.peer_messages import BackupSetup
-from raftkv.errors import BackupError, Busy, InvalidRequest, InvalidSettings
+from raftkv.errors import BackupError, InvalidSettings
 from raftkv.kv.batch import FORMAT_VERSION, Batch, encode_batch
 from raftkv.kv.cluster_settings import NO_SETTINGS, ClusterSettings
 from raftkv.kv.restore import begin_restored_state
@@ -20,8 +17,6 @@ from raftkv.kv.state_machine import KvMachine
 from raftkv.node.backup_agreement import judge
 from raftkv.raft.membership import encode_configuration
 from raftkv.raft.types import Configuration
-from raftkv.server.backup.move import BackupMove
-from raftkv.support.slots import HOME
 from tests.backup.continuous.model import Cluster, created, next_epoch_of, running
 from tests.kv.driver import START_MS, empty_store
 
@@ -201,18 +196,3 @@ def test_a_backup_does_not_move_to_another_cluster_or_beside_encrypted_backups()
     for key, source in (None, cluster.source), (cluster.key, created(incarnation=2).source):
         with pytest.raises(BackupError):
             check_vacant(cluster.bucket.root, key, source)
-
-
-@pytest.mark.parametrize(
-    ("other", "binds", "refusal"), [(9, False, InvalidRequest), (None, None, Busy), (10, True, None)]
-)
-def test_the_home_group_begins_a_move_only_once_every_group_has_the_version(other, binds, refusal):
-    """A mark covers all groups, and the others must follow a move that has begun."""
-    node = mock.Mock(**{"replica.versions.applied": 10, "shards.versions_of_others.return_value": {"g2": other}})
-    move = BackupMove(None, node, None, None, None)
-    assert move.binds_every_leader() is binds
-    node.replica.machine.shards.group = HOME
-    with pytest.raises(refusal) if refusal else nullcontext():
-        move.check_beginning()
-    node.replica.machine.shards.group = "g3"
-    move.check_beginning()

@@ -21,7 +21,7 @@ def is_pop(command: Command) -> bool:
     """Return whether the reply to `command` may be the only copy of what it removes."""
     command = unwrapped(command)
     if isinstance(command, Transaction):
-        return holds_pop(command.commands)
+        return _holds_pop(command.commands)
     if isinstance(command, Eval):
         return command.mode is Mode.RUN and type(command) is not LoadLibraries
     if isinstance(command, SetWith | SetIf):
@@ -29,7 +29,7 @@ def is_pop(command: Command) -> bool:
     return command.pops
 
 
-def holds_pop(commands: bytes) -> bool:
+def _holds_pop(commands: bytes) -> bool:
     """Return whether the encoded `commands` hold a pop, or a read and then a removal, such as LRANGE and LTRIM."""
     has_read = False
     for member in _members(commands):

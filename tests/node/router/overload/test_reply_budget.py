@@ -3,12 +3,11 @@
 import pytest
 
 from raftkv.kv.replies import Named, Pairs, SetReply, Simple, Verbatim, data_bytes
-from raftkv.kv.sessions import DROPPED, LIMITS
+from raftkv.kv.sessions import LIMITS
 from raftkv.node.router.frontend.exec_reply import NO_MEMORY
 from raftkv.node.router.frontend.stopping import STOPPING
 from raftkv.node.router.overload.limits import (
     BACKGROUND_READS,
-    OVERRUN_FACTOR,
     READ_BYTES_PER_ITERATION,
     REPLY_PARTS,
     REPLY_RESERVE_FACTOR,
@@ -306,25 +305,6 @@ def test_a_queued_pop_does_not_happen_once_its_client_has_hung_up(node):
     node.ask("GET short")
     settle(node)
     assert (node.answers(3), node.answers()) == ([], [b"v"])
-
-
-@pytest.mark.parametrize(
-    ("version", "request_", "is_dropped"),
-    [
-        (9, "GETEX huge", True),
-        (10, "GETEX huge", False),
-        (9, "GETDEL huge", False),
-        (9, f"RAFTKV.ONCE {'ab' * 16} 1 0 GETDEL huge", False),
-    ],
-)
-def test_an_overrun_budget_drops_only_the_replies_of_old_entries_that_pop_nothing(version, request_, is_dropped):
-    node = RouterHarness(version=version, reply_budget_bytes=BUDGET)
-    node.lead()
-    burst(node, "SET a b", f"RAFTKV.SESSION {'ab' * 16}", request_, clients=[1])
-    for number in range(2 * OVERRUN_FACTOR):
-        node.router.reply_budget.hold(100 + number, BUDGET)
-    settle(node)
-    assert node.answers()[-1] == (DROPPED if is_dropped else HUGE)
 
 
 @pytest.mark.long
