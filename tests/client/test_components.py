@@ -191,6 +191,7 @@ def test_protocol_modules_import_no_io() -> None:
         "dedicated.py",
         "direct.py",
         "item_queues.py",
+        "loop_end.py",
         "permits.py",
         "pool.py",
         "portable.py",
