@@ -61,14 +61,8 @@ def bootstrap(
     serves. If a node has data, it changes nothing, and exits with 0 if that cluster serves. Never put it into a hook or
     a unit: nodes that have lost their volumes are empty too.
 
-    `raftkv init` writes the file unfounded beside operator.toml, and this command deletes it before it creates the
-    cluster. It needs --again if that file is missing beside its --config, or if --backup-to holds a backup. It never
-    creates a cluster beside a standby that has data.
-
-    Servers and embedded nodes with the settings join and voters become the initial members that --join or --cluster
-    names. It needs exactly that many. If a name leads to several nodes, the command asks you to confirm them. It needs
-    --again if the setting join of a node also leads to others, because a silent one may have the data. It also
-    needs --again if such a node finds a backup in its own backup_to, or cannot list that location.
+    Name the nodes with the operator.toml of `raftkv init`, with --cluster, or with a host name in --join. The command
+    asks you to confirm the nodes that such a name leads to.
 
     \b
     Examples:

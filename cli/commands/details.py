@@ -111,11 +111,17 @@ recover`. Exit code 3 means that the nodes were told to create the cluster, but 
 again: repeated and concurrent runs are harmless. Without --config, the only guard against a second cluster is
 a backup in --backup-to, or in the backup_to of a node with join.
 
-WITH --join. A host name may list only some instances, so confirm the nodes only if the service has never had a cluster.
-Like Consul's bootstrap_expect, the command cannot see a cluster that none of these nodes can find. With TLS, one
-certificate for that name serves all peer ports. To list the nodes yourself in that case, give both --cluster and
---join. If an interrupted run has given a node another list of members, restart that node. A node refuses to start with
-`join` in a directory that has only ever been alone.
+WHEN IT NEEDS --again. `raftkv init` writes the file unfounded beside operator.toml, and this command deletes that file
+before it creates the cluster. The command needs --again if that file is missing beside its --config, or if --backup-to
+holds a backup. It needs --again if the setting join of a node also leads to other nodes, because a silent one may have
+the data. It also needs --again if such a node finds a backup in its own backup_to, or cannot list that location.
+
+WITH --join. Servers and embedded nodes with the settings join and voters become the initial members that --join or
+--cluster names. The command needs exactly as many nodes as voters says. A host name may list only some instances, so
+confirm the nodes only if the service has never had a cluster. The command cannot see a cluster that none of these nodes
+can find. With TLS, one certificate for that name serves all peer ports. To list the nodes yourself in that case, give
+both --cluster and --join. If an interrupted run has given a node another list of members, restart that node. A node
+refuses to start with `join` in a directory that has only ever been alone.
 
 CLUSTERS THAT CREATE THEMSELVES. An empty node creates a cluster automatically if it has `cluster`, together with "new"
 or restore_if_empty. While a member has such settings, the leader refuses to add a node with a disk that the member's
