@@ -228,7 +228,7 @@ class Registry(RegistryOperations, Threaded):
         Iterating raises `HistoryCompacted` if the cluster no longer has the next events.
 
         The same error follows a restore, and a `since` that the cluster has not reached. A cluster that was created
-        again counts revisions from 1, as in etcd, so reset the positions that you have stored elsewhere.
+        again counts revisions from 1, so reset the positions that you have stored elsewhere.
 
         A node without a leader ends its watches, and the client moves to another node.
 
