@@ -18,13 +18,14 @@ those when they learn them, which is before they can use them.
   requested at the last declaration.
 - A task is refused if its reader may not read a parent.
 - A task is claimed only after its parents have finished, and never if one is unknown, or has failed and it minds that.
+- A task that is cancelled or deleted neither starts nor commits. A retry revives only a failed or cancelled one.
 - A time of a schedule fires once, and a declaration reports a schedule that has returned after it was replaced.
 """
 
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from raftkv.kv.algorithms.fingerprint import READ_CONFLICT, fingerprint
 from raftkv.kv.command import Read, Write
@@ -45,11 +46,15 @@ from raftkv.kv.commands.task_enqueue import DeclareLimits, EnqueueCheckedTask, E
 from raftkv.kv.commands.task_profiles import BlockingTake, ServeTasks
 from raftkv.kv.commands.tasks import (
     BlockingClaim,
+    CancelTask,
+    DeleteTask,
     FailTask,
     FailTaskWithDelay,
     HeldTasks,
     PostponeTask,
+    RetryTask,
     ReturnUnstartedTask,
+    ShowTask,
 )
 from raftkv.kv.commands.transactions import Transaction
 from raftkv.kv.replies import OK, Failure, Reply
@@ -76,6 +81,8 @@ _SCHEDULE_MS: Final = 3_600_000
 
 _ROUNDING_MS: Final = 2
 """Clocks are read in whole milliseconds."""
+
+_UNFINISHED: Final = (b"scheduled", b"queued", b"running")
 
 Apply = Callable[[Read | Write], Reply]
 """Applies a command on Redis keys to the main model."""
@@ -120,8 +127,12 @@ class Task:
     """`attempts` maps each reported fence to its lease, or to 0 once the worker has ended the attempt."""
 
     attempts: dict[int, int] = field(default_factory=dict)
-    done: int | None = None
-    """The log index at which it committed."""
+    history: list[tuple[int, bytes]] = field(default_factory=list)
+    """Its states, each with the number of claims that the log had before it."""
+    finished: int | None = None
+    """The log index from which it is finished."""
+    keep_ms: int = 0
+    expires_ms: int = 0
     result: bytes = b""
     limit: int = 0
     arguments: bytes = b""
@@ -130,14 +141,13 @@ class Task:
     per_ms: int = 0
     is_adjustable: bool = False
     parents: list[Task] = field(default_factory=list, repr=False)
-    fails: bool = False
-    """Whether it must fail because of its parents. No task fails otherwise."""
+    has_unknown_parent: bool = False
+    even_if_failed: bool = False
 
-    def has_finished(self, index: int) -> bool:
-        """Whether it may have finished by the log index `index`."""
-        if self.fails:
-            return all(parent.has_finished(index) for parent in self.parents)
-        return self.done is not None and self.done <= index
+    @property
+    def state(self) -> bytes:
+        """`waiting` for its parents, `ready` in any other unfinished state, or as SHOW has it."""
+        return self.history[-1][1]
 
 
 @dataclass
@@ -158,6 +168,15 @@ class _Expected:
     rule: str
     reply: object
     request: LockRequest | None = None
+    alternative: object = None
+    """The reply if a ready task is in the state that an operator's command needs, which the model does not know."""
+
+
+def state_in(reply: Any) -> object:
+    """Reduce a reply to SHOW to the state, as far as the model knows it, and an error to its code."""
+    if isinstance(reply, dict):
+        return b"unfinished" if reply[b"state"] in _UNFINISHED else reply[b"state"]
+    return reply.code if isinstance(reply, Failure) else reply
 
 
 class CoordinationModel:
@@ -194,7 +213,8 @@ class CoordinationModel:
         self._queues: dict[bytes, list[LockRequest]] = {}
         """By lock, all requests that were ever made, in order."""
         self._last_claims: dict[int, tuple[int, int, int]] = {}
-        """By lease, the index and the time of its last claim, and the limit that was declared then."""
+        """By lease, the number and the time of its last claim, and the limit that was declared then."""
+        self._claims = 0
         self._declared_limit = 0
         self._requested_limits: dict[int, int] = {}
         """By lease."""
@@ -225,6 +245,9 @@ class CoordinationModel:
                 self._hits["lease-ends"] += 1
             self._check_duration(lease)
             self._end_lease(lease.id)
+        waiting = [task for task in self.tasks.values() if task.state == b"waiting"] if passed_ms else []
+        for task in [task for task in waiting if all(parent.finished for parent in task.parents)]:
+            self._decide(task)  # so a failure takes one step of the clock for each generation
 
     def apply_without_session(self, command: object) -> None:
         """Apply one of `WITHOUT_SESSION`."""
@@ -232,7 +255,8 @@ class CoordinationModel:
             for lease in filter(None, map(self.leases.get, command.ids)):
                 lease.deadline_ms, lease.renewed_term = self._served_ms + lease.ttl_ms, self._term
         elif isinstance(command, BlockingClaim | BlockingTake):
-            self._last_claims[command.claim.lease] = self._index, self._clock_ms, self._declared_limit
+            self._claims += 1
+            self._last_claims[command.claim.lease] = self._claims, self._clock_ms, self._declared_limit
 
     def apply(self, once: Once, others: Apply, sessions_ms: int) -> None:
         """Apply the next command of a session, at `sessions_ms` on the session clock."""
@@ -292,6 +316,8 @@ class CoordinationModel:
                 return _Expected("compare and set", self._compare_and_set(command))
             case Transaction() if Expect in map(type, command.members()):
                 return self._expecting(command.members(), others)
+            case Transaction() if isinstance(unwrapped(command.members()[-1]), ShowTask):
+                return self._operate(command.members())
             case Transaction():
                 return self._guarded(command.members(), others)
         raise Violation("log content", f"entry {self._index} holds {command}, which no client asked for")
@@ -312,15 +338,62 @@ class CoordinationModel:
             self._hits["task-database"] += 1
         task = Task(limit=given.limit.most if given.limit else 0, arguments=command.arguments, database=owner)
         task.per_ms, task.is_adjustable = given.per_ms, given.is_adjustable
-        if all((each, owner) in self.tasks for each in given.after):
-            task.parents = [self.tasks[each, owner] for each in given.after]
-            task.fails = not given.even_if_failed and any(parent.fails for parent in task.parents)
-        else:
-            task.fails = True
-        if not all(parent.has_finished(self._index) for parent in task.parents):
-            self._hits["task-parents"] += 1
+        task.keep_ms, task.even_if_failed = command.options.keep_ms, given.even_if_failed
+        task.has_unknown_parent = any((each, owner) not in self.tasks for each in given.after)
+        task.parents = [] if task.has_unknown_parent else [self.tasks[each, owner] for each in given.after]
         self.tasks[command.id, owner] = task
+        self._decide(task)
         return 1
+
+    def _decide(self, task: Task) -> None:
+        if not all(parent.finished for parent in task.parents):
+            self._hits["task-parents"] += 1
+            self._enter(task, b"waiting")
+        elif task.has_unknown_parent or not all(each.state == b"done" or task.even_if_failed for each in task.parents):
+            self._enter(task, b"failed")
+        else:
+            self._enter(task, b"ready")
+
+    def _enter(self, task: Task, state: bytes) -> None:
+        task.history.append((self._claims, state))
+        task.finished = None if state in (b"waiting", b"ready") else self._index
+        task.expires_ms = self._clock_ms + task.keep_ms
+
+    def _operate(self, members: Sequence[Read | Write]) -> _Expected:
+        """Apply an operator's transaction: CANCEL, RETRY, or DELETE with what makes its outcome certain; then SHOW."""
+        first: Any
+        first, database = flattened(members[0])
+        task = self.task(first.id, database)
+        is_uncertain = task.state == b"ready"
+        replies = [self._operate_on(task, unwrapped(member)) for member in members]
+        if is_uncertain and isinstance(first, DeleteTask) and first.state.name.lower().encode() in _UNFINISHED:
+            return _Expected("task operators", replies, alternative=[1, "NOTASK", 0, None])
+        is_scheduled = is_uncertain and isinstance(first, RetryTask)
+        return _Expected("task operators", replies, alternative=[1, b"unfinished"] if is_scheduled else None)
+
+    def _operate_on(self, task: Task, command: object) -> object:
+        match command:
+            case ShowTask():
+                return self.shown(task)
+            case CancelTask() | RetryTask() if self.shown(task) is None:
+                return "NOTASK"
+            case CancelTask() if not task.finished:
+                if self.leases.keys() & task.attempts.values():
+                    self._hits["task-cancelled"] += 1
+                task.attempts = dict.fromkeys(task.attempts, 0)
+                self._enter(task, b"cancelled")
+            case RetryTask() if task.state in (b"failed", b"cancelled"):
+                self._hits["task-retried"] += 1
+                self._decide(task)
+            case DeleteTask(state=state) if state.name.lower().encode() == self.shown(task):
+                task.expires_ms = 0
+            case _:
+                return 0
+        return 1
+
+    def shown(self, task: Task) -> bytes | None:
+        """Return what `state_in` must find in a reply to SHOW. The workload lets no parent expire."""
+        return b"unfinished" if not task.finished else task.state if self._clock_ms < task.expires_ms else None
 
     def task(self, task_id: bytes, database: int) -> Task:
         """Return the task that `database` has under `task_id`."""
@@ -443,7 +516,7 @@ class CoordinationModel:
         if task.attempts[command.fence] not in self.leases:
             self._hits["stale-fence"] += 1
             return _Expected("stale fence", "TASKLOST")
-        if task.done is not None or sum(lease in self.leases for lease in task.attempts.values()) > 1:
+        if task.finished or sum(lease in self.leases for lease in task.attempts.values()) > 1:
             raise Violation("task commits once", f"{command.id!r} has a second attempt at entry {self._index}: {task}")
         rivals = (
             each
@@ -458,6 +531,9 @@ class CoordinationModel:
             self._starts_ms.get((task.database, task.is_adjustable), {}).pop(command.fence, None)
         if isinstance(command, PostponeTask | ReturnUnstartedTask):
             return _Expected("stale fence", OK)
+        if isinstance(command, FailTask) and command.how == "final":
+            self._enter(task, b"failed")
+            return _Expected("stale fence", b"failed")
         if not isinstance(command, CompleteTask):
             return _Expected("stale fence", False)
         if any(map(self._is_conflict, command.members())):
@@ -467,7 +543,8 @@ class CoordinationModel:
         if any(isinstance(member, RegistryPut) and member.lease not in self.leases for member in members):
             self._hits["task-atomic"] += 1
             return _Expected("task is atomic", False)
-        task.done, task.result = self._index, command.result
+        task.result = command.result
+        self._enter(task, b"done")
         if len(task.attempts) > 1:
             self._hits["task-requeued"] += 1
         for member in members:
@@ -500,7 +577,9 @@ class CoordinationModel:
                 found = set(returned)
             case [bytes(state), _] | bytes(state) if isinstance(expected.reply, bool):
                 found = state == b"done"
-        if found != expected.reply:
+            case list() if expected.rule == "task operators":
+                found = [state_in(each) for each in reply]
+        if found != expected.reply and (expected.alternative is None or found != expected.alternative):
             raise Violation(expected.rule, f"{about}; the log says {expected.reply!r}")
 
     def _learn_token(self, request: LockRequest, token: int) -> None:
@@ -531,14 +610,18 @@ class CoordinationModel:
             raise Violation("task database", f"a worker of database {database} gets {task_id!r} with {arguments!r}")
         if task.database is None and self._rules.separates_tasks:
             self._hits["task-shared"] += 1
+        claim = self._last_claims[lease_id][0]
+        if (state := [state for claims, state in task.history if claims < claim][-1]) != b"ready":
+            rule = {b"done": "task commits once", b"cancelled": "task operators"}.get(state, "task parents")
+            raise Violation(rule, f"{task_id!r} starts although it is {state.decode()}: {task}")
+        if any(claims >= claim and state == b"cancelled" for claims, state in task.history):
+            lease_id = 0
         if task.attempts.setdefault(fence, lease_id) != lease_id:
             raise Violation("stale fence", f"fence {fence} of {task_id!r} is given out again")
 
     def check_start(self, task_id: bytes, fence: int, lease_id: int, database: int) -> None:
-        """Check that the last claim of the lease was allowed to start the task."""
-        task, (index, clock_ms, declared) = self.task(task_id, database), self._last_claims[lease_id]
-        if task.fails or not all(parent.has_finished(index) for parent in task.parents):
-            raise Violation("task parents", f"entry {index} starts {task_id!r}, whose parents are {task.parents}")
+        """Check that the task's rate allowed the last claim of the lease to start it."""
+        task, (_, clock_ms, declared) = self.task(task_id, database), self._last_claims[lease_id]
         if task.per_ms:
             starts_ms = self._starts_ms.setdefault((database, task.is_adjustable), {})
             starts_ms[fence], limit = clock_ms, declared if task.is_adjustable and declared else task.limit

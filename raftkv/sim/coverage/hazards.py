@@ -282,6 +282,8 @@ _TABLE: Final = (
     (252, "compaction-bound", "purge hides a change from a watch", "changes follow the bounds of a compaction"),
     (253, "task-parents", "task passes its parent", "a task is enqueued while one of its parents is unfinished"),
     (254, "task-rate", "tasks start too often", "a task with a period is claimed soon after its slot was freed"),
+    (255, "task-cancelled", "cancelled task commits", "an operator cancels a task that a worker runs"),
+    (256, "task-retried", "retried task is lost", "an operator retries a failed or cancelled task"),
 )
 
 HAZARDS: Final[dict[str, Hazard]] = {fields[1]: Hazard(*fields) for fields in _TABLE}

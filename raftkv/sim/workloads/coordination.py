@@ -5,7 +5,8 @@ checks what must eventually happen:
 
 - No node keeps a client parked once it has applied what the client waits for, whether from the log or a snapshot.
 - Once the cluster has recovered, abandoned leases end although no client sends anything.
-- Every task commits or fails with its parents, the counters that tasks raise add up to their number, and every watcher receives the last event.
+- Every task finishes, the counters that tasks raise add up to the number that are done, and every watcher receives the
+  last event.
 """
 
 import random
@@ -17,6 +18,7 @@ from raftkv.kv.commands.leases import LeaseTtl
 from raftkv.kv.commands.registry import RegistryRange
 from raftkv.kv.commands.table import parse_request
 from raftkv.sim.checkers.invariants import ClusterChecker
+from raftkv.sim.checkers.model_coordination import state_in
 from raftkv.sim.checkers.model_databases import qualified
 from raftkv.sim.env.clock import Schedule
 from raftkv.sim.node import Replies, SimNode
@@ -70,6 +72,7 @@ class Coordination:
             "planner": programs.planner,
             "limiter": programs.limiter,
             "scheduler": programs.scheduler,
+            "operator": programs.operator,
             "publisher": programs.publisher,
             "purger": programs.purger,
             "modifier": programs.modifier,
@@ -172,7 +175,7 @@ class Coordination:
         self._await("leases end", _EXPIRY_TIMEOUT_MS, lambda: list(self._model.leases.values()))
 
     def _unfinished_tasks(self) -> list[tuple[bytes, int | None]]:
-        return [name for name, task in self._model.tasks.items() if task.done is None and not task.fails]
+        return [name for name, task in self._model.tasks.items() if not task.finished]
 
     def _undelivered(self) -> list[bytes]:
         return [prefix for prefix, since in self._programs.cursors.items() if self._model.events_after(since, prefix)]
@@ -189,7 +192,7 @@ class Coordination:
         model = self._model
         counters = (self._checker.model.string(qualified(TASK_COUNTER, each)) for each in TASK_DATABASES)
         count = sum(int(counter or 0) for counter in counters)
-        done = sum(task.done is not None for task in model.tasks.values())
+        done = sum(task.state == b"done" for task in model.tasks.values())
         if count != done:
             raise Violation("task commits once", f"{done} tasks have raised the counter to {count}")
         registry = [model.revision, 0, [entry for _, entry in sorted(model.keys.items())]]
@@ -200,10 +203,10 @@ class Coordination:
                 raise Violation("leases end", f"{node.name} has the leases {alive}; the log says {list(model.leases)}")
             if (found := machine.read(RegistryRange(b"", b""))) != registry:
                 raise Violation("final state", f"the registry is {found!r} at {node.name}; the log says {registry}")
-            for task_id in (name for (name, _), task in model.tasks.items() if task.fails):
-                show = parse_request([b"RAFTKV.TASK.SHOW", task_id], database=TASK_DATABASES[-1])
-                if not isinstance(found := machine.read(show), dict) or found[b"state"] != b"failed":
-                    raise Violation("task parents", f"{task_id!r} has not failed at {node.name}: {found!r}")
+            for (task_id, database), task in model.tasks.items():
+                show = parse_request([b"RAFTKV.TASK.SHOW", task_id], database=database or 0)
+                if state_in(found := machine.read(show)) != model.shown(task):
+                    raise Violation("final state", f"{node.name} has {task_id!r} as {found!r}; the log says {task}")
 
 
 def _is_parked(node: SimNode, connection: int) -> bool:

@@ -1,4 +1,4 @@
-"""The programs of lock holders, watchers, task producers and workers. They check every reply against the model.
+"""The programs of lock holders, watchers, task producers, workers and operators. The model checks every reply.
 
 Holders and workers never look at their own lease's deadline. After a pause they carry on with a stale token or fence,
 and only the cluster can stop them.
@@ -348,12 +348,31 @@ class Programs:
             yield from session.write([b"RAFTKV.TASK.DECLARE", b"", *_words(f"queue count {schedule}")])
             yield 4 * self._think()
 
+    def operator(self, spawn: Spawn) -> Program[None]:
+        """Cancel, retry and delete recent tasks in any state. It deletes no parent, and no task that databases share."""
+        sessions, rng = {database: self._session(database) for database in TASK_DATABASES}, self._rng
+        while True:
+            yield 3 * self._think()
+            recent = [*self._model.tasks.items()][-12:]
+            if not (recent := [each for each in recent if each[1].state != b"done" or rng.random() < 0.15]):
+                continue
+            (task_id, database), task = rng.choice(recent)
+            state = rng.choice(("scheduled", "queued", task.state.decode() if task.finished else "done"))
+            choices = [["CANCEL {}"], ["RETRY {}"], ["RETRY {}"], ["CANCEL {}", "RETRY {}"]]
+            if database is not None and task.keep_ms < MAX_DURATION_MS:
+                choices.append([f"DELETE {{}} {state}", "CANCEL {}", "DELETE {} cancelled"])
+            lines = (each.format(task_id.decode()) for each in (*rng.choice(choices), "SHOW {}"))
+            commands = [_words(f"RAFTKV.TASK.{line}") for line in lines]
+            yield from sessions[database or 0].write([b"RAFTKV.EXEC", b"0", *_nested(*commands)])
+
     def _wait_for_task(self, task_id: str, database: int) -> Program[None]:
         """Without the task's number, a lagging node may not know the task. Any node may have forgotten it."""
         task = self._model.task(task_id.encode(), database)
-        wait = Call(_words(f"RAFTKV.TASK.WAIT {task_id} 0 0"), True, lambda: task.done, database=database)
+        wait = Call(_words(f"RAFTKV.TASK.WAIT {task_id} 0 0"), True, lambda: task.finished, database=database)
         reply = yield from self._ask(wait)
-        if not (reply[b"result"] == task.result if isinstance(reply, dict) else _is_error(reply, "NOTASK")):
+        outcomes = [(state, task.result if state == b"done" else None) for _, state in task.history]
+        found = (reply[b"state"], reply[b"result"]) if isinstance(reply, dict) else reply
+        if found not in outcomes and not _is_error(reply, "NOTASK"):
             raise Violation("task commits once", f"the wait for {task_id} is answered {reply!r}; the log says {task}")
 
     def worker(self, database: int, spawn: Spawn) -> Program[None]:
@@ -398,7 +417,8 @@ class Programs:
         if choice < 0.02:
             return [b"RAFTKV.TASK.POSTPONE", *attempt, b"reason"]
         if choice < 0.1:
-            return [b"RAFTKV.TASK.FAIL", *attempt, b"error", *self._rng.choice(([], [b"CRASHED"], [b"DELAY", b"20"]))]
+            how = self._rng.choice(("", "CRASHED", "FINAL", "DELAY 20"))
+            return [b"RAFTKV.TASK.FAIL", *attempt, b"error", *_words(how)]
         writes = [[b"INCR", TASK_COUNTER], *guards]
         if choice < 0.25:
             writes.append(_words(_ENQUEUE.format(f"task{next(self._numbers)}", database)))

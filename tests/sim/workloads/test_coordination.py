@@ -24,11 +24,12 @@ SNAPSHOTS = replace(QUIET, tuning=COMPACTING, rates=Rates(compact=120, pause=500
     [
         (QUIET, {"lease-lasts-ttl", "stale-token", "fair-lock", "stale-fence", "task-requeued", "task-atomic"}),
         (QUIET, {"changed-read", "task-rerun", "task-database", "compaction-bound", "task-parents", "task-rate"}),
+        (QUIET, {"task-cancelled", "task-retried"}),
         (FAILOVERS, {"lease-ends", "watch-no-gap"}),
         (SNAPSHOTS, {"wake-after-snapshot"}),
         (UPGRADE, {"task-shared"}),
     ],
-    ids=["client faults", "conflicts", "failovers", "snapshots", "upgrade"],
+    ids=["client faults", "conflicts", "operators", "failovers", "snapshots", "upgrade"],
 )
 @pytest.mark.sample(1)
 def test_the_situation_arises_and_every_promise_holds(swarm, hazards):
