@@ -3,6 +3,7 @@
 import _thread
 import asyncio
 import contextlib
+import inspect
 import logging
 import os
 import re
@@ -294,6 +295,13 @@ def test_settings_are_checked_at_once(settings: dict[str, Any], named: str, tmp_
         Node(tmp_path / "data", **settings)
     assert "--" not in str(refused.value)
     assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize("name", [name for name in inspect.signature(Node).parameters if name != "settings"])
+def test_every_argument_refuses_a_wrong_type(name, tmp_path):
+    """The checks follow from the signature, so an annotation that they do not know must not go unchecked."""
+    with pytest.raises(raftkv.InvalidSettings, match=f"^{name} "):
+        Node(**{"data_dir": tmp_path / "data", name: object()})
 
 
 @pytest.mark.long
