@@ -9,11 +9,14 @@ import random
 import pytest
 
 from raftkv.kv.commands.table import SPECS
+from raftkv.kv.coordination import expiry
 from raftkv.kv.replies import NO_ARRAY, OK
 from raftkv.kv.versions import MACHINE_VERSION
 from tests.kv.coordination import task_model
+from tests.kv.coordination.steps import claim
 from tests.kv.coordination.task_model import CONFLICT, FAILING_WRITE, GOOD_WRITE, INVALID_WRITE, known
 from tests.kv.coordination.task_world import EVERYTHING, World
+from tests.kv.driver import Driver
 
 CLAIM = "CLAIM 1 1 1 q f"
 CRASH = [CLAIM, "FAIL t {fence} killed CRASHED"]
@@ -36,7 +39,8 @@ SITUATIONS = {
     ),
     "running": ("running", "", ["t", CLAIM, "RELEASE t {fence}", 400, CLAIM]),
     "last attempt": ("running", "RETRIES 0", ["t", CLAIM]),
-    "last crash": ("running", "", ["t", *CRASH, 400, *CRASH, 400, *CRASH, 400, *CRASH, 400, CLAIM]),
+    "last crash": ("running", "", ["t", *[*CRASH, 400] * 4, CLAIM]),
+    "crashes within its retries": ("running", "RETRIES 5", ["t", *[*CRASH, 400] * 4, CLAIM]),
     "done": ("done", "", ["t", CLAIM, "COMPLETE t {fence} result"]),
     "failed": ("failed", "", ["t", *CRASH, 400, CLAIM, "FAIL t {fence} error FINAL", 1]),
     "failed by a parent": ("failed", 'AFTER ["gate"]', [GATE, "t", "CANCEL gate", 1]),
@@ -118,7 +122,7 @@ TABLE = {
     **{f"DELETE t {state}": deletion(state) for state in ("scheduled", "queued", "done", "failed", "cancelled")},
     "DELETE t running": read("ERR"),
     "SHOW t": {UNKNOWN: (None, SAME), OTHERS: (ANYTHING, SAME)},
-    "WAIT t 0 0": {UNKNOWN: ("NOTASK", SAME), FINISHED: (ANYTHING, SAME), OTHERS: (NO_ARRAY, SAME)},
+    "WAIT t {number} 0": {UNKNOWN: ("NOTASK", SAME), FINISHED: (ANYTHING, SAME), OTHERS: (NO_ARRAY, SAME)},
     "WAIT t 1000000 0": read(NO_ARRAY),
     **{f"LIST STATE {state}": read() for state in task_model.STATES},
     **{f"LIST {words}": read() for words in ("QUEUE q", "NAME g", "COUNT 1", "AFTER rival", "AFTER t")},
@@ -196,6 +200,7 @@ def reach(situation, company):
     if shared:
         world.run(f"ENQUEUE rival r g x KEEP 1000 {shared}")
     world.upgrade()
+    fields["number"] = known(world.model.tasks["t"].number) if "t" in world.model.tasks else 0
     return world, fields
 
 
@@ -246,6 +251,18 @@ def test_every_state_survives_the_end_of_a_lease_and_a_restore(situation, compan
     for each in (world, restored):
         assert each.run(f"COMPLETE t {fields['fence']} result") == "TASKLOST"
         each.drain()
+
+
+@pytest.mark.parametrize("request_form", WITH_FENCE)
+def test_an_attempt_is_over_before_its_expired_lease_is_removed(request_form, monkeypatch):
+    """A batch fires only some of the timers that are due."""
+    monkeypatch.setattr(expiry, "MAX_ROWS_PER_BATCH", 1)
+    driver = Driver()
+    driver.write("RAFTKV.LEASE.GRANT 100", "RAFTKV.LEASE.GRANT 100", "RAFTKV.TASK.ENQUEUE t q f x")
+    request = request_form.format(fence=claim(driver, lease=2)["t"])
+    driver.now_ms += 100
+    refusal, task = driver.write(f"RAFTKV.TASK.{request}", "RAFTKV.TASK.SHOW t")
+    assert (refusal.code, task[b"state"]) == ("TASKLOST", b"running")
 
 
 # Random sequences
