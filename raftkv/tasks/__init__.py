@@ -4,7 +4,8 @@ The rules that the cluster applies are in `raftkv.kv.coordination.tasks`.
 
 Defining and enqueueing::
 
-    app.py        Tasks, which holds an application's tasks and schedules
+    app.py        Tasks and AsyncTasks, which no module of the worker imports
+    operations.py their base, which holds an application's tasks and schedules
     task.py       Task: a decorated function, and the options of a call
     handle.py     TaskHandle: the state and result of an enqueued task
     job.py        Job: what a running task knows about its attempt, and its writes

@@ -25,11 +25,11 @@ import msgspec
 from raftkv.embedded.node import Node
 from raftkv.embedded.run import borrow_nodes
 from raftkv.support.resources import resident_bytes
-from raftkv.tasks.app import load
 from raftkv.tasks.attempt import Attempt, AttemptEnd
 from raftkv.tasks.conflicts import has_read_check
 from raftkv.tasks.execution import Executor
 from raftkv.tasks.guard import MARK_VARIABLE
+from raftkv.tasks.operations import load
 
 LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(message)s"
 

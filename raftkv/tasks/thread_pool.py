@@ -12,12 +12,12 @@ from typing import Any
 
 from raftkv.coordination.grants import Custodian
 from raftkv.errors import RaftkvError
-from raftkv.tasks.app import TasksOperations
 from raftkv.tasks.attempt import FAIL, Attempt
 from raftkv.tasks.conflicts import has_read_check
 from raftkv.tasks.execution import Executor
 from raftkv.tasks.link import OwnClient
 from raftkv.tasks.locks import AttemptLocks
+from raftkv.tasks.operations import TasksOperations
 from raftkv.tasks.slots import EXIT_S, Slot, Slots
 from raftkv.tasks.threads import LoopRunner, TaskThread, in_thread
 

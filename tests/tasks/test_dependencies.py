@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 import raftkv
-from raftkv.tasks import app
+from raftkv.tasks import operations
 from raftkv.testing import Cluster
 from raftkv_cli.main import main
 
@@ -60,7 +60,7 @@ def test_an_asyncio_task_fans_out_and_its_join_reads_the_results(cluster):
 @pytest.mark.long
 def test_retry_all_revives_a_graph_and_purge_deletes_it(cluster, tasks, step, monkeypatch):
     """Both take several transactions for tasks with many parents."""
-    monkeypatch.setattr(app, "_PARENTS_PER_TRANSACTION", 2)
+    monkeypatch.setattr(operations, "_PARENTS_PER_TRANSACTION", 2)
     cluster.client.set("broken:0", 1)
     chain = [step.options(delay=60).enqueue("0")]
     for number in range(1, 6):
