@@ -63,6 +63,12 @@ _CONSTRUCTED = {names.split()[0] for names in CONTENTS.values()} - {"Client", "A
 _CONSTRUCTED |= {"AsyncTasks", "Retry", "If", "Put", "Delete", "Range", "SyncObjConf"}
 """The classes that programs call. Programs get all other objects from raftkv, so those constructors are private."""
 
+_FIRST = {"Tasks": "task"}
+"""The method that a class's description begins with, where that is not the first one of its bases."""
+
+_HIDDEN = {"Tasks.find", "Task.command", "Task.option_words"}
+"""Methods that only workers and schedules call, also in the asyncio classes."""
+
 _HEAD = """# Python API
 
 These pages describe the [public](public-api.md) classes and functions, with the same text that `help()` shows.
@@ -137,8 +143,15 @@ def _addresses():
             if inspect.isclass(value):
                 if issubclass(value, Commands):
                     found |= {f"{name}.{one}": f"api-commands.md#client{one}" for one in public_methods(Commands)}
-                found |= {f"{name}.{one}": f"{page}#{anchor(short + one)}" for one in public_methods(value)}
+                found |= {f"{name}.{one}": f"{page}#{anchor(short + one)}" for one in _listed(value)}
     return found
+
+
+def _listed(kind):
+    """Return the methods that the description of a class lists, in order."""
+    owner = _name(kind).removeprefix("Async")
+    found = [(name, method) for name, method in public_methods(kind).items() if f"{owner}.{name}" not in _HIDDEN]
+    return dict(sorted(found, key=lambda each: each[0] != _FIRST.get(owner)))
 
 
 def _text(docstring, value=None, function=None):
@@ -171,7 +184,7 @@ def _methods(kind, level):
     blocking = _blocking_counterpart(kind)
     shared = public_methods(blocking) if blocking else {}
     lines = []
-    for name, method in public_methods(kind).items():
+    for name, method in _listed(kind).items():
         text = method.docstring
         if "\n" in text and name in shared and shared[name].docstring == text:
             text = f"{text.partition('\n\n')[0]}\n\nSee `{_paths()[blocking]}.{name}` for the details."
