@@ -132,7 +132,7 @@ async def read_backups(ports: PeerPorts, survey: Survey, choice: BackupChoice, r
     """Have the nodes read the location of `choice`, or the stored one, or else their own. The newest node is asked first.
 
     Raises:
-        BackupError, InvalidRequest: no node can read one of the locations.
+        BackupError, InvalidRequest: no node has found a backup in one of the locations, and some could not look.
     """
     nodes = [*survey.holders, *(one for _, one in sorted(survey.answers.items()) if one.holding is None)]
     readers: dict[str, list[NodeId]] = {}
@@ -158,6 +158,7 @@ async def _read(ports: PeerPorts, names: list[NodeId], choice: BackupChoice, rep
                 reporter.warn(warning)
             if end.holding is not None:
                 return Backup(name, choice, end.holding)
-    if len(errors) < len(names):  # on one of the machines the path may be an empty mount point, so all were asked
+    # On some machines the path may be an empty mount point, so their answers do not speak for a node that has failed.
+    if len(errors) < len(names) and not (errors := [one for one in errors if isinstance(one, BackupError)]):
         return None
     raise errors[0]
