@@ -99,17 +99,6 @@ class Raftkv(ReplicatedServers):
         goal = max(self.applied(one) for one in self.nodes if one != node)
         self.wait_for(f"{node.name} to catch up", lambda: self.applied(node) >= goal)
 
-    def replace(self, node: Node) -> None:
-        """Readmit `node` after it restarted with an empty directory, as `raftkv member replace` does."""
-
-        def asked() -> bool:
-            leader = self.wait_for_leader()
-            configuration = str((self.status(leader) or {}).get("configuration"))
-            answer = ask(leader.client_port, b"RAFTKV.CHANGE", configuration.encode(), b"replace", node.name.encode())
-            return answer is not None and answer.startswith(b":")
-
-        self.wait_for(f"{node.name} to be admitted", asked)
-
     def applied(self, node: Node) -> int:
         """Return the applied index of `node`, or 0 while it is not serving."""
         status = self.status(node)

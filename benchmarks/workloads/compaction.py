@@ -1,8 +1,7 @@
 """Client latency at a fixed request rate, with and without log compaction.
 
 A compaction makes the state durable so that the log up to that point can be deleted. Where a copy of the state is
-needed, it is hard-linked. A snapshot for another node is also read and verified, which takes longer with more keys;
-restart.py measures that as part of an empty follower's catch-up.
+needed, it is hard-linked. A snapshot for another node is also read and verified, which takes longer with more keys.
 
 The log compaction runs once per second. A separate writer fsyncs 4 KiB on the same disk, to show when the disk itself
 stalls.

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from raftkv.net.loopback import HOST, Ports
 from raftkv_bench.loads.closed_loop import TOOL_SECONDS
@@ -63,22 +63,6 @@ class PySyncObjFacts:
     def version(cls) -> str:
         """Return the package version."""
         return version("pysyncobj")
-
-
-class Engine(Protocol):
-    """The operations on an embedded dict that the benchmark uses."""
-
-    def leads(self) -> bool:
-        """Return whether this process is the leader."""
-
-    def write(self, key: str, value: str) -> None:
-        """Write a value and wait for the acknowledgement."""
-
-    def write_later(self, key: str, value: str, done: Callable[[], None]) -> None:
-        """Start a write, and call `done` when it is acknowledged."""
-
-    def read(self, key: str) -> object:
-        """Return the value of `key`."""
 
 
 class Native:
