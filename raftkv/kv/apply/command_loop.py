@@ -111,7 +111,7 @@ def _apply_session_batch(
             log.begin_batch(session_batch.session, session_batch.first, duplicates)
             log.add_sets([command.key for command in cast("list[Set]", new[:done])], changes.rows)
         if done < len(new):
-            room, kept.next_sequence = sessions.reply_room(session_batch), first + done
+            room = sessions.reply_room(session_batch)
             replies += yield from _apply_commands(new[done:], changes, clients, capacity, kept, room)
             if log is not None:
                 changes.mark()
@@ -122,7 +122,7 @@ def _apply_session_batch(
     known = sessions.kept(session_batch.session, session_batch.first, duplicates) if duplicates else []
     sessions.applied(session_batch, first, replies, kept.batch_bytes, deferred=deferred > 0)
     lookups, misses, changes.read_lookups, changes.read_misses = changes.read_lookups, changes.read_misses, 0, 0
-    replies = kept.end_batch(session_batch.first, known, replies)
+    replies = kept.end_batch(known, replies)
     return SessionBatchReplies(session_batch.session, session_batch.first, replies, None, lookups, misses)
 
 
@@ -198,7 +198,7 @@ def _apply_commands(
             # The fast path: a quick write that contains no other command, and whose errors need no translation.
             if not (uses_v1_errors or command.slow or isinstance(command, _NESTING)) and command.kind is _WRITE:
                 reply = apply_one(command, changes) if sharded is None else sharded.run(apply_one, command)
-                replies.append(reply if type(reply) is int or reply is OK else kept.add(reply, len(replies)))
+                replies.append(reply if type(reply) is int or reply is OK else kept.add(reply))
                 continue
             if _is_slow(command, changes.version):
                 yield ApplyPhase.COMPUTE
@@ -216,7 +216,7 @@ def _apply_commands(
                 short_read_bytes += size
             else:
                 reply = _execute(command, changes)
-            replies.append(reply if type(reply) is int else kept.add(reply, len(replies)))
+            replies.append(reply if type(reply) is int else kept.add(reply))
         except StaleDryRun:  # the command has been undone, and a client session has not used its number
             break
     if changes.slice_is_over():

@@ -17,8 +17,8 @@ from msgspec import Struct
 from raftkv.kv.replies import Reply, data_bytes
 from raftkv.kv.sessions import DROPPED, Limits
 
-KeepsReply = Callable[[bytes, int, int], bool]
-"""Takes a session, a sequence number, and the bytes that the entry has kept. Returns whether to keep that long reply."""
+KeepsReply = Callable[[bytes, int], bool]
+"""Takes a session and the bytes that the entry has kept. Returns whether to keep that long reply."""
 
 _FREE_BYTES: Final = 1 << 20
 """An entry may hold this much of anybody's replies, so that the usual one need not be checked."""
@@ -37,8 +37,6 @@ class KeptReplies(Struct):
     batch_bytes: int = 0
     entry_bytes: int = 0
     _session: bytes = b""
-    next_sequence: int = 0
-    """The number of the command whose reply has the place 0 in `add`."""
     _kept_bytes: int = 0
     """What the finished session batches have kept."""
 
@@ -46,16 +44,16 @@ class KeptReplies(Struct):
         """Count the following replies as those of a batch of `session`."""
         self._session, self.batch_bytes = session, 0
 
-    def add(self, reply: Reply, place: int) -> Reply:
+    def add(self, reply: Reply) -> Reply:
         """Count the reply to a command that was just applied. Return it, or `DROPPED`."""
         size = data_bytes(reply)
         kept_bytes = self._kept_bytes + self.batch_bytes
         self.batch_bytes += size
         is_stored = self.batch_bytes <= self._limits.replies_bytes
-        return reply if is_stored or self._keeps(self.next_sequence + place, size, kept_bytes) else DROPPED
+        return reply if is_stored or self._keeps(size, kept_bytes) else DROPPED
 
-    def end_batch(self, first: int, stored: list[Reply], new: list[Reply]) -> list[Reply]:
-        """Return the replies to a session batch from the number `first` on: the `stored` ones of its duplicates, and the `new` ones.
+    def end_batch(self, stored: list[Reply], new: list[Reply]) -> list[Reply]:
+        """Return the replies to a session batch: the `stored` ones of its duplicates, and the `new` ones.
 
         The session must have stored the new ones by now.
         """
@@ -66,12 +64,12 @@ class KeptReplies(Struct):
             self._kept_bytes += size
             return replies
         for place, size in enumerate(map(data_bytes, replies)):
-            if self._keeps(first + place, size, self._kept_bytes):
+            if self._keeps(size, self._kept_bytes):
                 self._kept_bytes += size
             else:
                 replies[place] = DROPPED
         return replies
 
-    def _keeps(self, sequence: int, size: int, kept_bytes: int) -> bool:
+    def _keeps(self, size: int, kept_bytes: int) -> bool:
         is_short = size <= self._limits.reply_bytes or kept_bytes + size <= _FREE_BYTES
-        return is_short or self._is_wanted(self._session, sequence, kept_bytes)
+        return is_short or self._is_wanted(self._session, kept_bytes)

@@ -31,5 +31,5 @@ class LocalState(Struct):
     last_accesses: list[Access] = []
     last_flushed: bool = False
     authors: Authors = {}
-    keeps_reply: KeepsReply = lambda session, sequence, kept_bytes: False
+    keeps_reply: KeepsReply = lambda session, kept_bytes: False
     max_read_bytes: int = UNLIMITED_BYTES

@@ -75,7 +75,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Effects).decode
 
 
-def keeps_reply(session: bytes, sequence: int, kept_bytes: int) -> bool:
+def keeps_reply(session: bytes, kept_bytes: int) -> bool:
     """The `KeepsReply` of a dry run, which needs replies only for its effects."""
     return kept_bytes < MAX_EFFECT_BYTES
 

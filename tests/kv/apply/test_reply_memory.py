@@ -70,7 +70,7 @@ def test_replies_are_dropped_only_after_their_session_has_stored_them():
 
 def test_a_node_keeps_its_own_replies_while_it_has_room_and_every_short_one():
     driver = filled(9)
-    driver.machine.local.keeps_reply = lambda session, sequence, kept_bytes: session == SESSION and kept_bytes < 3 * MIB
+    driver.machine.local.keeps_reply = lambda session, kept_bytes: session == SESSION and kept_bytes < 3 * MIB
     requests = ["GETEX long"] * 3 + ["SET a b GET"] * 2
     foreign, own = driver.groups(group(OTHER, 1, requests), group(SESSION, driver.next, requests))
     assert foreign.replies == [DROPPED] * 3 + [None, b"b"]
