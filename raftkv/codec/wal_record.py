@@ -37,8 +37,6 @@ DATA_OFFSET = 4096
 """Offset of a segment's first batch. The header has its own page so that no later write touches it."""
 ALIGNMENT = 64
 SECTOR_BYTES = 512
-MAX_PAYLOAD_BYTES = (1 << 30) - 1
-"""Upper bound of a record's length field. Settings limit entries to far less."""
 
 _SEGMENT = struct.Struct("<8sHHIQQQQQI")
 _CRC = struct.Struct("<I")

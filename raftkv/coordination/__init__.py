@@ -20,8 +20,6 @@ are in `raftkv.kv.coordination`.
     backend.py    what differs between threads and asyncio, and between the kinds of source
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raftkv.support.lazy import lazy_exports

@@ -29,8 +29,6 @@ It runs in the client, on ordinary commands. `layout` has the stored format, and
     paths.py        URLs, paths and errors about them
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raftkv.support.lazy import lazy_exports

@@ -15,8 +15,6 @@
     server.py       PING, INFO, PUBLISH and commands for the whole database
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raftkv.support.lazy import lazy_exports

@@ -186,21 +186,6 @@ def raise_truncated(row: bytes) -> NoReturn:
     )
 
 
-def expiry_key(due_ms: int, key: bytes) -> bytes:
-    """Return the expiry index row key for `key` expiring at `due_ms`."""
-    return b"x" + _u64.pack(due_ms) + key
-
-
-def field_expiry_key(due_ms: int, key: bytes) -> bytes:
-    """Return the index row key for the hash at `key`, whose first field may expire at `due_ms`."""
-    return FIELD_EXPIRIES + _u64.pack(due_ms) + key
-
-
-def deletion_key(key: bytes) -> bytes:
-    """Return the row key that records the last deletion in the hash bucket of `key`."""
-    return b"d" + xxh3_64_digest(key)[:2]
-
-
 def session_key(session: bytes, table: SessionRows = NODE_SESSIONS) -> bytes:
     """Return the row key of a session."""
     return table.sessions + session

@@ -29,8 +29,6 @@ its own copy of the state. The cluster's nodes never run the user's code.
     journal_follower.py  keeps a state up to date with a journal; also used by `syncobj`
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from raftkv.support.lazy import lazy_exports

@@ -8,7 +8,8 @@ import pytest
 from raftkv.kv.apply.expiry import MAX_PER_BATCH
 from raftkv.kv.commands.table import parse_request
 from raftkv.kv.replies import OK
-from raftkv.kv.rows.encoding import EXPIRIES, expiry_key
+from raftkv.kv.rows.databases import SPACES
+from raftkv.kv.rows.encoding import EXPIRIES
 from raftkv.kv.state_machine import KvMachine
 from tests.kv.driver import START_MS, Driver, LogEntry, rows_of
 
@@ -98,7 +99,10 @@ def test_an_index_stays_as_small_as_what_it_indexes() -> None:
             "set c 1 ex 10",
             "del c",
         )
-    assert sorted(index_of(driver)) == [expiry_key(START_MS + 59_000, b"a"), expiry_key(START_MS + 69_000, b"b")]
+    assert sorted(index_of(driver)) == [
+        SPACES[0].expiry_key(START_MS + 59_000, b"a"),
+        SPACES[0].expiry_key(START_MS + 69_000, b"b"),
+    ]
 
 
 def test_counting_excludes_what_has_expired_and_is_still_there() -> None:
@@ -174,4 +178,4 @@ def test_expiry_does_not_rescan_deleted_rows(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(driver.store, "scan", noting)
     driver.write("set a 1")
     assert begins
-    assert min(begins) > expiry_key(driver.now_ms - 1_000, b"")
+    assert min(begins) > SPACES[0].expiry_key(driver.now_ms - 1_000, b"")

@@ -6,8 +6,7 @@ import pytest
 
 from raftkv.kv.replies import NO_ARRAY
 from raftkv.kv.restore import begin_restored_state
-from raftkv.kv.rows.databases import Space
-from raftkv.kv.rows.encoding import deletion_key
+from raftkv.kv.rows.databases import SPACES, Space
 from raftkv.kv.state import deletions
 from raftkv.kv.state.deletions import KEYS_PER_BUCKET
 from raftkv.kv.state_machine import KvMachine
@@ -78,7 +77,7 @@ def test_a_deletion_that_is_no_longer_listed_still_aborts():
 
 def test_version_4_aborts_for_the_whole_bucket():
     """A watch that spans the upgrade still sees the deletions before it."""
-    assert deletion_key(BYSTANDER) == deletion_key(b"key:0")
+    assert SPACES[0].deletion_key(BYSTANDER) == SPACES[0].deletion_key(b"key:0")
     client = Client(version=4)
     early, bystander = client.watch(b"key:0"), client.watch(BYSTANDER)
     come_and_go(client, "key:0")

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from raftkv.kv.commands.generic import Copy
 from raftkv.kv.limits.cost_limits import Budget, TooSlowForLoop
 from raftkv.kv.replies import CommandError, Failure
-from raftkv.kv.rows.encoding import COLLECTIONS_ROW, DELETIONS, ELEMENTS, HASH, SET, STRING, deletion_key
+from raftkv.kv.rows.databases import SPACES
+from raftkv.kv.rows.encoding import COLLECTIONS_ROW, DELETIONS, ELEMENTS, HASH, SET, STRING
 from raftkv.kv.state.keyspace import FEW_ELEMENTS, MAX_INLINE_ELEMENTS, Changes, Keyspace
 from raftkv.kv.types.collection import Collection, prefix_end
 from raftkv.kv.versions import v1_rules
@@ -226,7 +227,7 @@ def test_the_revision_of_a_key_is_another_one_after_every_change() -> None:
     change(4, "take")
     assert Keyspace(store, 0).value(b"a") is None
     assert seen == [-1, 1, -3, 3, -5]
-    assert [name for name, _ in store.scan(DELETIONS, b"e")] == [deletion_key(b"a")]
+    assert [name for name, _ in store.scan(DELETIONS, b"e")] == [SPACES[0].deletion_key(b"a")]
 
 
 def test_types_are_distinguished() -> None:

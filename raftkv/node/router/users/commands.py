@@ -17,7 +17,6 @@ from raftkv.kv.command import CATEGORIES, ConnectionCommand, Write
 from raftkv.kv.commands.table import SPECS, find_spec, find_subcommand, spec_of
 from raftkv.kv.replies import OK, Reply, SetReply, fail
 from raftkv.node.router.connection import Connection, Handler
-from raftkv.node.router.interfaces import ReplicaInterface
 from raftkv.node.router.users.control import AccessControl
 
 _MAX_PASSWORD_BITS: Final = 4096
@@ -56,12 +55,11 @@ class AclCommands:
     """The handlers of AUTH and ACL.
 
     Args:
-        replica: knows the machine version.
         access: knows the users.
         random_bytes: returns some bytes that nobody can predict.
     """
 
-    def __init__(self, replica: ReplicaInterface, access: AccessControl, random_bytes: Callable[[], bytes]) -> None:
+    def __init__(self, access: AccessControl, random_bytes: Callable[[], bytes]) -> None:
         self._access = access
         self._random_bytes = random_bytes
         directory = access.directory

@@ -11,7 +11,6 @@ from raftkv.kv.commands.table import encode_commands
 from raftkv.kv.replies import CommandError, Failure, Reply
 from raftkv.node.router.connection import Connection, PendingRequests
 from raftkv.node.router.feature import Feature, Verdict
-from raftkv.node.router.interfaces import ReplicaInterface
 from raftkv.node.router.overload.loop_budget import LoopBudget
 from raftkv.node.router.users.audit import MAY_BE_ADMIN
 from raftkv.node.router.users.commands import AclCommands, parse_change
@@ -28,7 +27,6 @@ class Users(Feature):
     """The users feature.
 
     Args:
-        replica: knows the machine version.
         access: knows the users, and logs connections in and out.
         write: issues writes, given their sizes and deadline.
         budget: is charged for long permission checks.
@@ -39,7 +37,6 @@ class Users(Feature):
 
     def __init__(
         self,
-        replica: ReplicaInterface,
         access: AccessControl,
         write: Callable[[Connection, list[Command], list[int], int], None],
         budget: LoopBudget,
@@ -49,7 +46,7 @@ class Users(Feature):
         self._write = write
         self._budget = budget
         self._guard = Guard(access, write)
-        self.handlers = AclCommands(replica, access, random_bytes).handlers
+        self.handlers = AclCommands(access, random_bytes).handlers
 
     # Requests.
 
