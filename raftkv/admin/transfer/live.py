@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import Final
 
 from raftkv.admin.shards.keys import revisions_of
@@ -26,8 +27,8 @@ def keys_with_prefix(client: Client[bytes], prefix: bytes) -> list[bytes]:
 
 def read_keys(client: Client[bytes], keys: Sequence[bytes], db: int, *, with_ttls: bool) -> Iterator[Record]:
     """Yield a record for each of `keys` that exists. Records have no consumer groups."""
-    for at in range(0, len(keys), _PIPELINE_KEYS):
-        some, pipeline = keys[at : at + _PIPELINE_KEYS], client.pipeline()
+    for some in batched(keys, _PIPELINE_KEYS, strict=False):
+        pipeline = client.pipeline()
         for key in some:
             pipeline.get(key)
         values = pipeline.execute(raise_on_error=False)
@@ -65,8 +66,7 @@ def _read_by_type(client: Client[bytes], key: bytes) -> Record | None:
 def _with_field_ttls(client: Client[bytes], record: Record) -> Record | None:
     """Return the hash `record` with the expiry times of its fields, and without those that are gone by now."""
     fields: list[Element] = []
-    for at in range(0, len(record.elements), PART_ELEMENTS):
-        some = record.elements[at : at + PART_ELEMENTS]
+    for some in batched(record.elements, PART_ELEMENTS, strict=False):
         try:
             times = client.execute("HPEXPIRETIME", record.key, "FIELDS", len(some), *(field[0] for field in some))
         except ReplyError as error:
@@ -119,6 +119,5 @@ class KeyPoller:
         return [change[1:] for change in sorted(changes)]
 
     def _revisions(self, keys: Sequence[bytes]) -> Iterator[tuple[bytes, int]]:
-        for at in range(0, len(keys), PAGE_KEYS):
-            some = keys[at : at + PAGE_KEYS]
+        for some in batched(keys, PAGE_KEYS, strict=False):
             yield from zip(some, revisions_of(self._client, some), strict=True)
