@@ -7,7 +7,6 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TypeVar
 
 from raftkv_bench.loads.task_apps.producer import PORT_VARIABLE, WORKER_VARIABLE
 from raftkv_bench.polling import BenchmarkFailed, NotMeasured
@@ -16,8 +15,6 @@ from raftkv_bench.systems.servers import Servers
 POLL_S = 0.05
 _PRODUCER_S = 600.0
 """A producer may wait for thousands of fsyncs, one after another."""
-
-_Found = TypeVar("_Found")
 
 
 class Workers:
@@ -55,10 +52,10 @@ class Workers:
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
-    def wait_for(self, what: str, probe: Callable[[], _Found | None]) -> _Found:
+    def wait_for[Found](self, what: str, probe: Callable[[], Found | None]) -> Found:
         """As `Servers.wait_for`, but poll rarely enough not to slow the servers, and fail if a worker exits."""
 
-        def checked_probe() -> _Found | None:
+        def checked_probe() -> Found | None:
             for number, process in self._processes.items():
                 if process.poll() is not None:
                     raise BenchmarkFailed(f"worker {number} exited unexpectedly with code {process.returncode}")

@@ -1,14 +1,12 @@
 """The --group option, for the commands that act on one group of a sharded cluster."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
-
-def group_option(default: str) -> Callable[[_Function], _Function]:
+def group_option[Function: Callable[..., Any]](default: str) -> Callable[[Function], Function]:
     """Return the option. `default` describes what the command acts on without it."""
     return click.option("--group", metavar="NAME", help=f"The group, in a sharded cluster.  [default: {default}]")
 

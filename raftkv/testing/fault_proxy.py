@@ -27,7 +27,6 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from types import TracebackType
-from typing import TypeVar
 
 import msgspec
 
@@ -48,7 +47,6 @@ CALL_SECONDS = 30.0
 FIRST_FRAME_SECONDS = 5.0
 _RESET = struct.pack("ii", 1, 0)  # SO_LINGER: closing sends RST
 
-_Result = TypeVar("_Result")
 _hellos = msgspec.msgpack.Decoder(Hello)
 
 
@@ -284,14 +282,14 @@ class Links:
             task.cancel()
         return hit
 
-    def _call(self, act: Callable[[], _Result]) -> _Result:
-        async def run() -> _Result:
+    def _call[Result](self, act: Callable[[], Result]) -> Result:
+        async def run() -> Result:
             return act()
 
         return self._wait_for(run())
 
-    def _wait_for(self, work: Awaitable[_Result]) -> _Result:
-        async def run() -> _Result:
+    def _wait_for[Result](self, work: Awaitable[Result]) -> Result:
+        async def run() -> Result:
             return await work
 
         return asyncio.run_coroutine_threadsafe(run(), self._loop).result(CALL_SECONDS)

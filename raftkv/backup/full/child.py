@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Final, TypeVar, cast
+from typing import IO, Final, cast
 
 import msgspec
 
@@ -37,7 +37,6 @@ _LENGTH: Final = struct.Struct("<I")
 _PROGRESS: Final = b"progress"
 _NEXT_PAGE: Final = b"next page"
 _PROGRESS_EVERY_S: Final = 0.2
-_Result = TypeVar("_Result")
 
 
 def write_frame(pipe: IO[bytes], data: bytes) -> None:
@@ -101,7 +100,7 @@ class ChildProcess:
         with suppress(OSError):  # the child has exited, and `_receive` raises the reason
             write_frame(self._input, data)
 
-    def _receive(self, result: type[_Result], pages: Iterable[bytes] = ()) -> _Result:
+    def _receive[Result](self, result: type[Result], pages: Iterable[bytes] = ()) -> Result:
         remaining = iter(pages)
         try:
             while (frame := read_frame(self._output)) in (_PROGRESS, _NEXT_PAGE):
@@ -155,9 +154,9 @@ class ChildBackupSet(ChildProcess):
         """See `BackupSet`."""
         return self._call(requests.Unreadable())
 
-    def _call(self, request: requests.Request[_Result], pages: Iterable[bytes] = ()) -> _Result:
+    def _call[Result](self, request: requests.Request[Result], pages: Iterable[bytes] = ()) -> Result:
         self._send(msgspec.json.encode(request))
-        return cast("_Result", self._receive(request.result, pages))
+        return cast("Result", self._receive(request.result, pages))
 
 
 class Parent:

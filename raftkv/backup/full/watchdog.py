@@ -6,12 +6,9 @@ A request to a mount or through a library cannot be interrupted. So the work get
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import TypeVar
 
 from raftkv.errors import BackupError
 from raftkv.support.threads import NodeThread
-
-_Result = TypeVar("_Result")
 
 
 class Watchdog:
@@ -32,9 +29,9 @@ class Watchdog:
             raise BackupError(f"the backup made no progress for {self._limit_s:g} s; check its destination")
         self.note_progress()
 
-    def run(self, work: Callable[[], _Result]) -> _Result:
+    def run[Result](self, work: Callable[[], Result]) -> Result:
         """Return the result of `work`, or raise `BackupError` once it has made no progress for the limit."""
-        future: Future[_Result] = Future()
+        future: Future[Result] = Future()
 
         def run() -> None:
             try:

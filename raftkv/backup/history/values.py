@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import zip_longest
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from raftkv.backup.history.later import Written
 from raftkv.backup.history.protocol import Edit, Element, Elements, Words
@@ -18,8 +18,6 @@ from raftkv.kv.types.list import between
 from raftkv.kv.types.stream_groups import all_groups
 
 Entry = tuple[stream.Id, stream.Fields]
-
-_Each = TypeVar("_Each")
 
 
 class Version:
@@ -68,7 +66,7 @@ class Version:
         """Return whether both are versions of one collection, which was not deleted in between."""
         return self.type == other.type != STRING and self.collection.number == other.collection.number
 
-    def _ticking(self, found: Iterable[_Each]) -> Iterator[_Each]:
+    def _ticking[Each](self, found: Iterable[Each]) -> Iterator[Each]:
         for each in found:
             self._tick()
             yield each

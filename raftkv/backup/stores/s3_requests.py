@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import wait
 from io import BytesIO
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import s3fs
 from botocore.exceptions import ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError
@@ -40,8 +40,6 @@ _TRANSIENT_CODES: Final = ("SlowDown", "InternalError", "RequestTimeout", "Opera
 _CLEAN_UP_METHODS: Final = ("delete_object", "abort_multipart_upload")
 """Their failure only leaves garbage, so they must not delay a start or an exit."""
 _NOT_CONNECTED: Final = (ConnectTimeoutError, EndpointConnectionError, ProxyConnectionError)
-
-_Result = TypeVar("_Result")
 
 
 class Bucket:
@@ -116,9 +114,9 @@ class Bucket:
                 raise OSError(str(error)) from error.__cause__
             raise
 
-    def run(
-        self, request: Coroutine[Any, Any, _Result], sent: Callable[[], int] = lambda: 0, *, is_limited: bool = True
-    ) -> _Result:
+    def run[Result](
+        self, request: Coroutine[Any, Any, Result], sent: Callable[[], int] = lambda: 0, *, is_limited: bool = True
+    ) -> Result:
         """Run `request` on the event loop. Raises `TimeoutError` if the count of bytes in `sent` stops changing."""
         future = asyncio.run_coroutine_threadsafe(request, self.loop)
         last_sent, idle_s = 0, 0.0

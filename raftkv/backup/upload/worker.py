@@ -15,7 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -38,8 +38,6 @@ _MAX_OVERTAKEN: Final = 32
 _MAX_FACTOR: Final = 16
 _POLL_S: Final = 0.1
 
-_Result = TypeVar("_Result")
-
 
 class _Start(msgspec.Struct, frozen=True, array_like=True):
     """The first frame that a child gets."""
@@ -58,9 +56,9 @@ class _ChildSession(ChildProcess):
         super().__init__(__name__, on_progress)
         self._send(msgspec.msgpack.encode(_Start(os.fsencode(where), passphrase, at_exit)))
 
-    def call(self, request: Request[_Result]) -> _Result:
+    def call[Result](self, request: Request[Result]) -> Result:
         self._send(msgspec.msgpack.encode(request))
-        return cast("_Result", self._receive(request.result))
+        return cast("Result", self._receive(request.result))
 
 
 class _Runner:
@@ -87,8 +85,8 @@ class _Runner:
         self.thread = NodeThread(target=self._work, name="raftkv-backup-request", daemon=True)
         self.thread.start()
 
-    def submit(self, request: Request[_Result]) -> Future[_Result]:
-        future: Future[_Result] = Future()
+    def submit[Result](self, request: Request[Result]) -> Future[Result]:
+        future: Future[Result] = Future()
         self.submitted_s = time.monotonic()
         self.jobs.put((request, future))
         return future
@@ -112,7 +110,7 @@ class _Runner:
         if self._child is not None:
             self._child.close()
 
-    def _call(self, request: Request[_Result]) -> _Result:
+    def _call[Result](self, request: Request[Result]) -> Result:
         result = self._session.call(request)
         if isinstance(request, Add):
             self._settings.note_upload(self._session.opened_with)
@@ -174,7 +172,7 @@ class Worker:
         self._runner: _Runner | None = self._new_runner(in_child=in_child)
         self._runner_for_exit = self._new_runner(in_child=True) if "://" in where and not in_child else None
 
-    def call(self, request: Request[_Result]) -> _Result:
+    def call[Result](self, request: Request[Result]) -> Result:
         """Return the result of `request`. Raises `BackupError`, or `Unavailable` if the node is stopping."""
         if self._is_stopping():
             raise Unavailable("the node is stopping")
@@ -197,9 +195,9 @@ class Worker:
             self.progress_s = min(self.progress_s, time.monotonic())
             self._end_second()
 
-    def _wait_for(self, request: Request[_Result], runner: _Runner) -> _Result:
+    def _wait_for[Result](self, request: Request[Result], runner: _Runner) -> Result:
         future = runner.submit(request)
-        hedge: Future[_Result] | None = None
+        hedge: Future[Result] | None = None
         started_s, limit_s = time.monotonic(), self._limits_s.get(type(request), self._timeout_s)
         if isinstance(request, Add):
             size = sum(len(record.payload) for record in request.content.records)
@@ -230,7 +228,7 @@ class Worker:
         self._latencies_s[type(request)] = self.progress_s - runner.submitted_s
         return result
 
-    def _hedge(self, request: Request[_Result], silent_s: float) -> Future[_Result] | None:
+    def _hedge[Result](self, request: Request[Result], silent_s: float) -> Future[Result] | None:
         """Repeat `request` if that is due. A store that is always slow does not get every request twice."""
         due_s = max(HEDGE_AFTER_S, 2 * self._latencies_s.get(type(request), 0.0))
         if not self._hedges or self._in_child or self._opened is None or silent_s < due_s:

@@ -1,7 +1,7 @@
 """The settings of a replica, and the interfaces that it depends on: `Runtime`, `DurableLog` and `Listener`."""
 
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -12,8 +12,6 @@ from raftkv.raft.ready import RoleChange
 from raftkv.raft.types import Entry, Index, NodeId, SnapshotMeta
 from raftkv.storage.state.directory import SPARE_BYTES
 from raftkv.storage.wal.write_plan import LogWrite
-
-_Result = TypeVar("_Result")
 
 
 class ReplicaSettings(Struct, frozen=True, kw_only=True):
@@ -48,10 +46,12 @@ class Runtime(Protocol):
     def send(self, node: NodeId, value: object) -> bool:
         """Send a peer message. Return False if it was definitely not sent; it may be lost even after True."""
 
-    def background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+    def background[Result](self, work: Callable[[], Result], done: Callable[[Result | BaseException], None]) -> None:
         """Run `work` off the event loop, then call `done` on the loop with its result or exception."""
 
-    def background_read(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+    def background_read[Result](
+        self, work: Callable[[], Result], done: Callable[[Result | BaseException], None]
+    ) -> None:
         """Like `background`, for long client reads, which must not delay other background work."""
 
     def wake(self) -> None:

@@ -3,14 +3,12 @@
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv.errors import InvalidRequest, RaftkvError, Refused, Unavailable
 from raftkv.server.runtime.runtime import EventLoopRuntime
 
 _POLL_S: Final = 0.1
-
-_Result = TypeVar("_Result")
 
 
 class LoopBridge:
@@ -36,10 +34,10 @@ class LoopBridge:
         """Have the node fail with `error`."""
         self._runtime.call_from_thread(self._runtime.fail, error)
 
-    def on_loop(self, call: Callable[[], _Result]) -> _Result:
+    def on_loop[Result](self, call: Callable[[], Result]) -> Result:
         """Return the result of `call`, made on the event loop. Only a refusal is raised here; a failure of the store
         stops the node, as in any other read."""
-        future: Future[_Result] = Future()
+        future: Future[Result] = Future()
 
         def run() -> None:
             if self._is_closed:  # the caller may have left, and would not release what the call takes

@@ -13,7 +13,7 @@ import threading
 import traceback
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from types import EllipsisType
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -39,8 +39,6 @@ from raftkv.support.threads import current
 
 Args = tuple[bytes, ...]
 Page = dict[bytes, bytes]
-_Request = TypeVar("_Request")
-_Result = TypeVar("_Result")
 
 _ATTEMPTS: Final = 3
 _END_OF_TIME_MS: Final = 1 << 64
@@ -337,7 +335,9 @@ class LocalReader:
             return reply
         return Encoded(encode_reply(reply, 3))
 
-    def _at_one_moment(self, read: Callable[[KvMachine, _Request], _Result], request: _Request) -> _Result | NotLocal:
+    def _at_one_moment[Request, Result](
+        self, read: Callable[[KvMachine, Request], Result], request: Request
+    ) -> Result | NotLocal:
         """Return the result of a call of `read` that no write has overlapped."""
         replica = self._replica()
         if replica is None or current.serves_node:  # a finalizer, whose thread may hold the store's lock

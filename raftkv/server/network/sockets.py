@@ -11,7 +11,7 @@ import select
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from raftkv.errors import CannotListen
 from raftkv.net.addresses import await_addresses, enable_keepalive, is_numeric, listen_hosts, resolved, set_option
@@ -21,8 +21,6 @@ _LINUX_NOTSENT_LOWAT = 25  # from <linux/tcp.h>; a Python that was built with ol
 
 LOOKUP_SECONDS = 120.0
 """The timeout for resolving an address to listen at."""
-
-_Result = TypeVar("_Result")
 
 
 def is_from_another_machine(transport: asyncio.BaseTransport) -> bool:

@@ -9,7 +9,6 @@ import os
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from raftkv import __version__
 from raftkv.codec.handshake import Hello
@@ -32,8 +31,6 @@ REPAIRING = "repairing"
 """The role reported by a node that is repairing its log, before its Raft core runs."""
 TICK_MS = 50
 HEALTH_MS = 500
-
-_Result = TypeVar("_Result")
 
 
 class RepairPhase(StartingHost):
@@ -147,10 +144,10 @@ class RepairPhase(StartingHost):
             self._failure = error
             self._finished.set()
 
-    def _background(self, work: Callable[[], _Result], done: Callable[[_Result | BaseException], None]) -> None:
+    def _background[Result](self, work: Callable[[], Result], done: Callable[[Result | BaseException], None]) -> None:
         def run_work() -> None:
             try:
-                result: _Result | BaseException = work()
+                result: Result | BaseException = work()
             except BaseException as error:  # `done` decides whether it is fatal
                 result = error
             self._loop.call_soon_threadsafe(self._guarded, done, result)
