@@ -42,62 +42,18 @@ OS_WITHOUT_FILES = {
     "strerror", "sysconf", "times", "urandom",
 }  # fmt: skip
 FILE_MODULES = {"os", "io", "shutil", "tempfile", "glob", "fcntl", "mmap", "msvcrt"}
+SIMULATED = {"codec", "kv", "node", "raft", "sim", "storage"}
+"""The packages that run on the simulator's disk."""
 FILES_ALLOWED: dict[str, str] = {
-    "raftkv/backup/full/child.py": "it uses pipes, and adjusts its own process in /proc",
-    "raftkv/backup/stores/known_hosts.py": "it reads OpenSSH's files",
-    "raftkv/backup/stores/location.py": "a backup is outside the data directory",
-    "raftkv/backup/full/unpack.py": "it moves a finished directory into place, before any node runs there",
-    "raftkv/backup/stores/s3_files.py": "it collects a part of an upload in a BytesIO",
-    "raftkv/backup/stores/s3_requests.py": "it sends an upload from a BytesIO",
-    "raftkv/backup/restore/replay.py": "it verifies a backup in a temporary directory",
-    "raftkv/backup/upload/worker.py": "it ends its own process",
-    "raftkv/server/startup/empty_directory.py": "it deletes what an interrupted restore has left, before the node runs",
-    "raftkv/fs/copies.py": "it asks glob whether a path is a pattern",
-    "raftkv/fs/files.py": "its files are in the cluster, and derive from the classes of io",
-    "raftkv/fs/unclosed.py": "it finds the wrappers of a file in the cluster by their class in io",
-    "raftkv/fs/filesystem.py": "it asks glob whether a path in the cluster is a pattern",
-    "raftkv/backup/history/archive.py": "the history is optional, and the simulator has none",
-    "raftkv/backup/history/replay.py": "it deletes its scratch copy of a checkpoint",
-    "raftkv/backup/history/spans.py": "the history is optional, and the simulator has none",
-    "raftkv/server/lua/child.py": "it reads the Lua files from the package",
-    "raftkv/server/lua/confinement.py": "it closes the descriptors of the Lua process",
-    "raftkv/server/lua/pipes.py": "it makes pipes, which hold no data",
-    "raftkv/server/lua/string_hash.py": "it reads the memory map of the Lua process",
-    "raftkv/support/standard_streams.py": "it opens /dev/null",
     "raftkv/storage/disk.py": "it is the only module that calls os for files",
     "raftkv/storage/state/rocksdb.py": "RocksDB opens its files by itself, below a path that it is given",
     "raftkv/storage/state/after_fork.py": "it copies RocksDB's library, to load it again",
     "raftkv/storage/state/checkpoints.py": "it copies the files that RocksDB opens by itself",
     "raftkv/storage/scratch_copy.py": "it links to the files of a real directory, for a reader",
     "raftkv/storage/usage.py": "it measures the real data directory for a metric",
-    "raftkv/support/forks.py": "it maps memory that has no file",
-    "raftkv/net/unix.py": "it opens the folder of a Unix socket, which holds no data",
     "raftkv/storage/change_counter.py": "its file is shared memory, which means nothing after a restart",
     "raftkv/storage/meeting_point.py": "it makes a Unix socket, which holds no data",
     "raftkv/storage/program_record.py": "its file means nothing once its processes have ended",
-    "raftkv/objects/syncobj/old_files.py": "it reads the files of PySyncObj",
-    "raftkv/objects/syncobj/launcher.py": "it finds and reads the script that it runs",
-    "raftkv/objects/syncobj/hidden_modules.py": "it takes the paths of modules apart",
-    "raftkv/objects/syncobj/pending_import.py": "it looks for the files of PySyncObj",
-    "raftkv/server/process/logging.py": "it asks whether standard error is the journal",
-    "raftkv/server/process/stdin_watch.py": "it reads standard input to its end",
-    "raftkv/server/clients/client_socket.py": "it makes a Unix socket, which holds no data",
-    "raftkv/testing/ages.py": "it asks how old an application's data directory is",
-    "raftkv/fs/local_tree.py": "it lists the local files that a user uploads",
-    "raftkv/server/admin_port/http.py": "it reads the files of the live page from the package",
-    "raftkv/server/reports/node_report.py": "it asks how full the disk is, for a report",
-    "raftkv/backup/stores/hashes.py": "it resolves the path of the backups, for a report",
-    "raftkv/server/startup/preflight.py": "it examines a directory that no node has opened, and changes nothing",
-    "raftkv/tasks/guard.py": "it looks for processes in /proc",
-    "raftkv/tasks/zones.py": "it reads the time zones of tzdata and of the system",
-    "raftkv/support/resources.py": "it reads the limits of the process from /proc and /sys",
-    "raftkv/tls/authority.py": "it writes certificates, outside any data directory",
-    "raftkv/support/text/replacing.py": "it replaces users' files and certificates, outside any data directory",
-    "raftkv/tls/client.py": "it notices when a client's certificates change",
-    "raftkv/tls/contexts.py": "OpenSSL loads a key only from a file",
-    "raftkv/support/text/files.py": "it reads the files that users write",
-    "raftkv/support/text/streams.py": "it converts a stream that it is given",
-    "raftkv/server/reports/status.py": "it reads the memory of its own process from /proc",
 }
 PICKLES_ALLOWED = {
     "tests/compat/old/record_pickles.py": "it only writes pickles",
@@ -244,10 +200,10 @@ def test_pure_parts_do_not_depend_on_the_process() -> None:
 
 
 def test_only_the_disk_module_touches_files() -> None:
-    """Within the package, one module calls the operating system for files, so that the simulator can stand in for it."""
+    """In the simulated packages, one module calls the operating system for files, so that the simulator can replace it."""
     findings = []
     for source in sources("raftkv"):
-        if source.path in FILES_ALLOWED or source.part == "admin":  # that handles users' files, and no node runs it
+        if source.path in FILES_ALLOWED or source.package.partition(".")[0] not in SIMULATED:
             continue
         for node, module, name in imports(source):
             if module in FILE_MODULES and not (module == "os" and (name is None or name in OS_WITHOUT_FILES)):
