@@ -18,7 +18,6 @@ OTHER_STEPS = {
     r"NODE_PATH": "make node-packages",
     r"RUEIDIS_DIR": "install Go, and set RUEIDIS_DIR to a clone of redis/rueidis",
     r"OLD_REDIS_PY_DIR": "set OLD_REDIS_PY_DIR (see tests/README.md)",
-    r"actionlint": "install actionlint",
     r"Helm": "install Helm",
     r"uWSGI": "pip install uwsgi",
     r"PyInstaller": "pip install pyinstaller",
