@@ -1,4 +1,4 @@
-"""`python -m tests.release.coverage DIRECTORY JOB …`: the verdict on what the seeds of several jobs have covered.
+"""`python -m tests.release.coverage DIRECTORY …`: the verdict on what the seeds of several jobs have covered.
 
 They must reach every place that deletes or replaces data. Each kind of fault must occur at half the rate per seed that
 `raftkv verify --suite` demands, because the counts of fewer seeds vary more. The rates of the failure points are left to
@@ -37,12 +37,12 @@ def read(path):
     try:
         return json.loads(path.read_bytes())
     except FileNotFoundError, ValueError:
-        sys.exit(f"there is no complete {path.name}; run its job first")
+        sys.exit(f"there is no complete {path}")
 
 
-def main(directory, *jobs):
-    reports = [read(Path(directory, f"{job}.json")) for job in jobs]
-    unreached = judge([read(Path(directory, f"{job}.lines.json")) for job in jobs])
+def main(*directories):
+    reports = [read(Path(directory, "report.json")) for directory in directories]
+    unreached = judge([read(Path(directory, "lines.json")) for directory in directories])
     hazards = {hazard["name"] for hazard in reports[0]["hazards"]}
     covered = {hazard["name"] for report in reports for hazard in report["hazards"] if hazard["count"]}
     click.echo(f"hazards that never arose: {', '.join(sorted(hazards - covered)) or 'none'}")

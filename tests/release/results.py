@@ -1,6 +1,7 @@
 """The record of each attempt at a job, and the report on them."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
 SLOWEST = 10
@@ -10,15 +11,17 @@ SLOWEST = 10
 class Result:
     """One attempt. The `seconds` of a background job are its CPU time, because it mostly waits for other jobs.
 
-    A job can pass with `failed_tests`, if it repeats them itself.
+    A job can pass with `failed_tests`, if it repeats them itself. `digest` covers its inputs, among them the files that
+    it was `recorded` to open.
     """
 
     commit: str
-    command: str
+    digest: str
     failure: str
     seconds: int
     skipped: int = 0
     failed_tests: int = 0
+    recorded: Sequence[str] = ()
 
     def __str__(self):
         verdict = f"FAILED ({self.failure})" if self.failure else "passed"
@@ -26,27 +29,27 @@ class Result:
 
 
 class Attempts:
-    """The attempts at one job in one directory. A later attempt replaces neither the result nor the log of an earlier one."""
+    """The attempts at one job, each in its own numbered directory, so that none replaces an earlier one's files."""
 
-    def __init__(self, directory, job):
-        self.directory, self._job = directory, job
-        self._path = directory / f"{job.name}.attempts"
+    def __init__(self, directory):
+        self._directory = directory
 
-    def results(self):
-        """Return the results of the job's present command, oldest first."""
-        return [result for result in self._all() if result.command == self._job.command]
+    def all(self):
+        """Return the result of each finished attempt by its directory, oldest first."""
+        paths = sorted(self._directory.glob("*/result.json"), key=lambda path: int(path.parent.name))
+        return {path.parent: Result(**json.loads(path.read_bytes())) for path in paths}
 
-    def next_log(self):
-        number = len(self._all()) + 1
-        return self.directory / (f"{self._job.name}.log" if number == 1 else f"{self._job.name}.{number}.log")
+    def begin(self):
+        """Return the directory of a new attempt."""
+        number = max((int(path.name) for path in self._directory.glob("[0-9]*")), default=0) + 1
+        (directory := self._directory / str(number)).mkdir(parents=True)
+        return directory
 
-    def add(self, result):
-        unfinished = self._path.with_suffix(".tmp")
-        unfinished.write_text(json.dumps([asdict(one) for one in (*self._all(), result)]), encoding="utf-8")
-        unfinished.replace(self._path)
-
-    def _all(self):
-        return [Result(**fields) for fields in json.loads(self._path.read_bytes())] if self._path.exists() else []
+    @staticmethod
+    def finish(directory, result):
+        unfinished = directory / "result.tmp"
+        unfinished.write_text(json.dumps(asdict(result)), encoding="utf-8")
+        unfinished.replace(directory / "result.json")
 
 
 def slowest(results):

@@ -1,11 +1,13 @@
 """The release check resumes, goes on after a failure, and counts only real passes."""
 
+import compileall
 import sys
+from dataclasses import replace
 
 import click
 import pytest
 
-from tests.release import runner
+from tests.release import inputs, runner
 from tests.release.results import Result, slowest
 from tests.release.runner import Job, ReleaseCheck
 from tests.repositories import commit_all
@@ -21,8 +23,14 @@ def root(tmp_path):
     return tmp_path
 
 
-def job(name, command="true", inputs=()):
-    return Job(name, f"echo {name} >> build/started; {command}", alone=True, inputs=inputs)
+def job(name, command="true", inputs=(), **options):
+    return Job(name, f"echo {name} >> build/started; {command}", alone=True, inputs=inputs, **options)
+
+
+def change(root, name, text="# changed"):
+    (root / name).parent.mkdir(parents=True, exist_ok=True)
+    (root / name).write_text(text)
+    commit_all(root)
 
 
 def run(root, jobs, time_for=99):
@@ -48,7 +56,7 @@ def test_a_job_that_has_not_run_is_no_pass(root):
     assert run(root, [job("a"), job("b")], time_for=1) == (False, ["a"])
 
 
-def test_results_hold_only_for_their_commit(root):
+def test_a_result_without_named_inputs_depends_on_every_file(root):
     assert run(root, [job("a")]) == (True, ["a"])
     (root / "new.py").touch()
     with pytest.raises(click.ClickException):
@@ -76,15 +84,91 @@ def test_a_result_holds_only_for_its_command_and_python(root, monkeypatch):
     assert run(root, [one]) == (True, ["a"])
 
 
-def test_a_job_reads_only_the_files_that_were_made_from_the_same_inputs(root):
-    writer, reader = (job(name, f'{name} "$RESULTS/report"', ("test_one.py",)) for name in ("touch", "cat"))
-    run(root, [writer])
-    (root / "README.md").touch()
-    commit_all(root)
-    assert run(root, [reader]) == (True, ["cat"])
-    (root / "test_one.py").write_text("changed")
-    commit_all(root)
-    assert run(root, [reader]) == (False, ["cat"])
+@pytest.mark.parametrize("part", ["package", "program", "variable", "outside"])
+def test_a_result_holds_only_for_its_dependencies(root, monkeypatch, tmp_path_factory, part):
+    folder = tmp_path_factory.mktemp("installed")
+    metadata, program = folder / "library-1.dist-info/METADATA", folder / "redis-server"
+    metadata.parent.mkdir()
+    metadata.write_text("Name: library\nVersion: 1\n")
+    program.touch(0o755)
+    monkeypatch.syspath_prepend(folder)
+    monkeypatch.setenv("PATH", str(folder), prepend=":")
+    one = job("a", inputs=("test_one.py",))
+    assert [run(root, [one])[1] for _ in range(2)] == [["a"], []]
+    match part:
+        case "package":
+            metadata.write_text("Name: library\nVersion: 2\n")
+        case "program":
+            program.write_text("newer")
+        case "variable":
+            monkeypatch.setenv(inputs.VARIABLES[0], "0.01")
+        case "outside":
+            one = replace(one, outside="tomorrow")
+    assert run(root, [one], time_for=0) == (False, [])
+
+
+SIMULATION = """
+import os, pathlib, pkgutil, parts
+if not os.fork():
+    import parts.lazy
+    os._exit(0)
+os.wait()
+pathlib.Path("data.txt").read_text()
+list(pkgutil.iter_modules(parts.__path__))
+"""
+
+
+@pytest.mark.parametrize(
+    ("changed", "holds"),
+    [
+        ("simulation.py", False),
+        ("parts/lazy.py", False),
+        ("parts/new.py", False),
+        ("data.txt", False),
+        ("parts/unused.py", True),
+        ("parts/test_new.py", True),
+        ("docs/page.md", True),
+    ],
+)
+def test_a_recorded_job_depends_on_what_its_processes_have_opened(root, changed, holds):
+    (root / "parts").mkdir()
+    for name in ("parts/__init__.py", "parts/lazy.py", "parts/unused.py", "data.txt"):
+        (root / name).touch()
+    change(root, "simulation.py", SIMULATION)
+    compileall.compile_dir(root, quiet=1)  # so that only the bytecode is opened
+    simulation = job("a", f"'{sys.executable}' -m simulation", ("test_one.py",), is_recorded=True)
+    assert run(root, [simulation]) == (True, ["a"])
+    change(root, changed)
+    assert run(root, [simulation], time_for=0) == (holds, [])
+
+
+def test_a_module_that_is_imported_through_a_link_is_recorded(root):
+    change(root, "cli/main.py", "")
+    (root / "build/links").mkdir(parents=True)
+    (root / "build/links/main.py").symlink_to(root / "cli/main.py")
+    linked = job("a", f"cd build/links; '{sys.executable}' -c 'import main'", ("test_one.py",), is_recorded=True)
+    assert run(root, [linked]) == (True, ["a"])
+    change(root, "cli/main.py")
+    assert run(root, [linked], time_for=0) == (False, [])
+
+
+def test_a_recorded_job_that_records_nothing_fails(root):
+    assert run(root, [job("a", inputs=("test_one.py",), is_recorded=True)]) == (False, ["a"])
+
+
+def test_a_job_reads_only_the_present_results_of_those_that_it_needs(root):
+    change(root, "source.txt", "old")
+    writer = job("writer", 'cp source.txt "$RESULTS"; ! grep broken source.txt', ("source.txt",))
+    reader = job("reader", "cmp source.txt $NEEDED/source.txt", ("test_one.py",), needs=(writer,))
+    assert run(root, [reader]) == (False, [])
+    assert run(root, [reader, writer]) == (True, ["writer", "reader"])
+    change(root, "source.txt", "new")
+    assert run(root, [reader]) == (False, [])
+    assert run(root, [reader, writer]) == (True, ["writer", "reader"])
+    change(root, "source.txt", "broken")
+    assert run(root, [reader, writer]) == (False, ["writer"])
+    change(root, "source.txt", "old")
+    assert run(root, [reader, writer]) == (True, [])
 
 
 def test_an_input_that_does_not_exist_is_refused(root):
@@ -92,15 +176,16 @@ def test_an_input_that_does_not_exist_is_refused(root):
         run(root, [job("a", inputs=("renamed",))])
 
 
-def test_a_pass_does_not_hide_an_earlier_failure_or_its_log(root, capsys):
+def test_a_pass_does_not_hide_an_earlier_failure_or_its_files(root, capsys):
     repeats_itself = job("b", "echo 1 failed, 2 passed in 0.1s; echo 1 passed in 0.1s")
-    jobs = [job("a", "cat build/repaired"), repeats_itself, job("c")]
+    jobs = [job("a", "echo history > $SCRATCH/history; cat build/repaired"), repeats_itself, job("c")]
     run(root, jobs)
     (root / "build/repaired").write_text("all is well")
     assert run(root, jobs) == (True, ["a"])
     assert capsys.readouterr().out.endswith("3 of 3 jobs passed\npassed after a failure: a b\n")
-    logs = {log.name: "all is well" in log.read_text() for log in root.glob("build/release-check/*/a.*log")}
-    assert logs == {"a.log": False, "a.2.log": True}
+    attempts = root / "build/release-check/a"
+    assert ["all is well" in (attempts / number / "output.log").read_text() for number in "12"] == [False, True]
+    assert list(attempts.rglob("history")) == [attempts / "1/kept/history"]
 
 
 def test_the_report_has_the_ten_slowest_jobs_by_their_last_attempt():
