@@ -21,18 +21,22 @@ without_services() ( # COMMAND…: run it under a policy that keeps Debian's pac
     "$@"
 )
 
-need() { # PROGRAM PACKAGE: make sure that PROGRAM is on the path; install PACKAGE if permitted
-    if command -v "$1" > /dev/null; then
-        return
-    fi
-    if [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; then
+need() { # PROGRAM=PACKAGE…: make sure that each PROGRAM is on the path; install the packages at once, if permitted
+    local pair missing=()
+    for pair; do
+        command -v "${pair%=*}" > /dev/null || missing+=("${pair#*=}")
+    done
+    if [ "${#missing[@]}" -gt 0 ] && [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; then
         apt-get update -qq
-        without_services env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2"
+        without_services env DEBIAN_FRONTEND=noninteractive \
+            apt-get install -y -qq --no-install-recommends "${missing[@]}"
     fi
-    command -v "$1" > /dev/null || {
-        echo "$1 is missing and cannot be installed from here; install the package $2 and run this again" >&2
-        exit 1
-    }
+    for pair; do
+        command -v "${pair%=*}" > /dev/null || {
+            echo "${pair%=*} is missing and cannot be installed from here; install ${pair#*=} and run this again" >&2
+            exit 1
+        }
+    done
 }
 
 from_conda() { # NAME PACKAGE: install PACKAGE into build/NAME, unless it is there
@@ -57,48 +61,74 @@ need_from_conda() { # PROGRAM PACKAGE: like `need`, for a program that Debian la
 }
 
 programs() {
-    need make make
-    need redis-server redis-server   # the conformance tests compare replies with a real Redis
-    need etcd etcd-server            # and the registry with a real etcd
-    need redis-cli redis-tools       # the end-to-end tests drive a node with it
-    need promtool prometheus         # checks the metrics, the alert rules and the dashboard
-    need strace strace               # chaos uses it to inject fsync errors
-    need npm npm                     # installs the JavaScript clients
-    need rsync rsync                 # a test puts a data directory back with it
-    need curl curl                   # the guide on web services calls its example with it
-    need_from_conda helm 'kubernetes-helm=4'
-    need_from_conda actionlint 'actionlint=1.7'
+    local wanted=(
+        redis-server=redis-server # the conformance tests compare replies with a real Redis
+        etcd=etcd-server          # and the registry with a real etcd
+        redis-cli=redis-tools     # the end-to-end tests drive a node with it
+        promtool=prometheus       # checks the metrics, the alert rules and the dashboard
+        strace=strace             # chaos uses it to inject fsync errors
+        npm=npm                   # installs the JavaScript clients
+        rsync=rsync               # a test puts a data directory back with it
+        curl=curl                 # the guide on web services calls its example with it
+    )
+    need "${wanted[@]}"
+    make --no-print-directory node-packages
 }
 
-newer_servers() { # each in its own environment, because both packages have a redis-server
-    from_conda redis 'redis-server=8.8'
-    from_conda valkey 'valkey-server=9.1'
+conda_programs() {
+    need_from_conda helm 'kubernetes-helm=4'
+    if [ -n "$has_newer_servers" ]; then # each in its own environment, because both packages have a redis-server
+        from_conda redis 'redis-server=8.8'
+        from_conda valkey 'valkey-server=9.1'
+    fi
+    [ -z "$has_client_python" ] || from_conda python3.15 'python=3.15'
+}
+
+python_packages() {
+    make install
+    [ -d "$OLD_REDIS_PY_DIR/redis-7.4.1.dist-info" ] ||
+        .venv/bin/python -m pip install --quiet --no-deps --no-compile --upgrade --target "$OLD_REDIS_PY_DIR" redis==7.4.1
 }
 
 client_python() { # only pysyncobj, which is pure Python, may come as source: users must not need a compiler
-    rm -rf build/python3.15
-    micromamba create --yes --quiet --prefix "$PWD/build/python3.15" --channel conda-forge 'python=3.15' pip
-    mkdir build/python3.15/source # a build in the checkout would keep modules that have since been removed
-    cp -r raftkv cli benchmarks setup.cfg setup.py pyproject.toml README.md LICENSE build/python3.15/source
-    build/python3.15/bin/python -m pip install --quiet --root-user-action ignore ${CONSTRAINTS:+-c "$CONSTRAINTS"} \
-        --only-binary :all: --no-binary pysyncobj './build/python3.15/source[fs,tls]'
+    local source=build/python3.15/source # a build in the checkout would keep modules that have since been removed
+    local options=(${CONSTRAINTS:+-c "$CONSTRAINTS"} --quiet --only-binary :all: --no-binary pysyncobj "./$source[fs,tls]")
+    rm -rf "$source"
+    mkdir "$source"
+    cp -r raftkv cli benchmarks setup.cfg setup.py pyproject.toml README.md LICENSE "$source"
+    if [ -x .venv/bin/uv ]; then
+        .venv/bin/uv pip install --python "$CLIENT_PYTHON" --no-binary raftkv --reinstall "${options[@]}"
+    else
+        .venv/bin/python -m pip --python "$CLIENT_PYTHON" install --no-compile --force-reinstall "${options[@]}"
+    fi
 }
 
 if [ -z "${RAFTKV_VECTORS-}" ] && [ -d ../shared/vectors ]; then
     export RAFTKV_VECTORS=$PWD/../shared/vectors
 fi
-step "system packages" programs
+has_newer_servers= has_client_python=
 if [ -z "${NEWER_REDIS_SERVERS-}" ] && command -v micromamba > /dev/null; then
-    step "Redis 8 and Valkey" newer_servers
+    has_newer_servers=yes
     export NEWER_REDIS_SERVERS=$PWD/build/redis/bin/redis-server:$PWD/build/valkey/bin/valkey-server
 fi
 if [ -z "${CLIENT_PYTHON-}" ] && command -v micromamba > /dev/null; then
-    step "installation on Python 3.15" client_python & # each installation uses one core
-    client_installation=$!
+    has_client_python=yes
     export CLIENT_PYTHON=$PWD/build/python3.15/bin/python
 fi
-step "installation" make install node-packages
-[ -z "${client_installation-}" ] || wait "$client_installation"
 export NODE_PATH=$PWD/build/node/node_modules REQUIRE_NODE_PACKAGES=1 # a test fails instead of being skipped
 export OLD_REDIS_PY_DIR=$PWD/build/old-redis-py
-step "redis-py 7.4" .venv/bin/python -m pip install --quiet --no-deps --upgrade --target "$OLD_REDIS_PY_DIR" redis==7.4.1
+
+need make=make
+# Each of the three uses at most one core, and often waits for a download. None is left running if another fails.
+installations=() installed=yes
+step "system packages and JavaScript clients" programs &
+installations+=($!)
+step "programs from conda-forge" conda_programs &
+installations+=($!)
+step "Python packages" python_packages &
+installations+=($!)
+for installation in "${installations[@]}"; do
+    wait "$installation" || installed=
+done
+[ -n "$installed" ] || exit 1
+[ -z "$has_client_python" ] || step "installation on Python 3.15" client_python

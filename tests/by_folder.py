@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 import pytest
 
 WEIGHTS = {
-    "objects": 17, "kv": 15, "router": 14, "cli": 11, "fs": 7, "e2e": 6, "client": 3, "server": 3, "storage": 3,
-    "backup": 2, "codec": 2, "coordination": 2, "fuzz": 2, "history": 2, "raft": 2, "replica": 2, "shards": 2,
-    "benchmarks": 1, "documents": 1, "lua": 1, "tasks": 1, "tls": 1,
+    "node": 22, "kv": 14, "objects": 12, "cli": 10, "fs": 6, "e2e": 6, "embedded": 4, "server": 4, "storage": 4,
+    "admin": 3, "client": 3, "backup": 2, "codec": 2, "coordination": 2, "fuzz": 2, "raft": 2, "benchmarks": 1,
+    "documents": 1, "tasks": 1, "tls": 1,
 }  # fmt: skip
 """Each folder's percentage of the tests' time, as `PYTEST_ARGS=-v` prints it. It affects only the workers' balance."""
 DEFAULT_WEIGHT = 0.2

@@ -14,10 +14,9 @@ import structlog
 
 from tests.e2e.forked_nodes import stop_servers
 from tests.kv.redis_server import RedisServer
-from tests.repeat import changed_tests
 from tests.server_sim.marked.items import replace_simulated
 from tests.skips import refuse_unlisted, summarize
-from tests.tiers import ROTATION, is_among, is_listed_as_long, part, sample_of
+from tests.tiers import ROTATION, is_listed_as_long, part, sample_of
 
 # As in the Makefile: without cached bytecode, every program that a test starts would compile the product again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -27,7 +26,6 @@ sys.dont_write_bytecode = False
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the suite's options."""
     parser.addoption("--part", type=part, metavar="K/N", help="run every Nth of the selected cases, from the Kth on")
-    parser.addoption("--and-changed", metavar="COMMIT", help="with --part, also run the tests changed since COMMIT")
     parser.addoption(
         "--rewrite", action="store_true", help="write the output of today into the golden traces instead of comparing"
     )
@@ -35,9 +33,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the markers that sort tests into `make test`, `make test-slow` and `make torture`."""
-    config.addinivalue_line(
-        "markers", "long: takes more than about 0.1 s; runs in `make test-slow`, not in `make test`"
-    )
+    config.addinivalue_line("markers", "long: waits for real time, or needs over a second of CPU; not in `make test`")
     config.addinivalue_line("markers", "exhaustive: runs in `make test-all`; the release check runs a sample")
     config.addinivalue_line("markers", "simulated: runs on a virtual clock and network; counts as long")
     config.addinivalue_line("markers", "unsampled: set on the cases outside a sample; they run only in `make test-all`")
@@ -71,10 +67,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def _keep_part(config: pytest.Config, items: list[pytest.Item]) -> None:
     kept = set(items[config.getoption("part")])
-    if base := config.getoption("and_changed"):
-        changed = list(changed_tests(base, config.rootpath))
-        if more := [item for item in items if item not in kept and is_among(item.nodeid, changed)]:
-            kept |= {more[place] for place in sample_of(len(more), len(kept) // 4 + 1)}  # CI has a time limit
     config.hook.pytest_deselected(items=[item for item in items if item not in kept])
     items[:] = [item for item in items if item in kept]
 

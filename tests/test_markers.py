@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.repositories import commit_all
 from tests.tiers import LONG_TESTS, part
 from tests.waiting import run_program
 
@@ -56,14 +55,10 @@ def test_the_parts_hold_each_case_once():
 
 
 @pytest.mark.long
-def test_a_part_divides_the_selected_cases_and_keeps_the_changed_tests(tmp_path):
-    example = tmp_path / "tests/test_example.py"
-    example.parent.mkdir()
-    example.write_text(EXAMPLE.replace('"gh"', '"g"'))
-    commit_all(tmp_path)
+def test_a_part_divides_the_selected_cases(tmp_path):
+    example = tmp_path / "test_example.py"
     example.write_text(EXAMPLE)
-    options = ["--part=2/2", "--and-changed=HEAD", f"--rootdir={tmp_path}"]
-    assert re.findall(r"\[(\w)\]", collect("not long", example, options=options)) == ["c", "g", "h"]
+    assert re.findall(r"\[(\w)\]", collect("not long", example, options=["--part=2/2"])) == ["c", "h"]
 
 
 @pytest.mark.long

@@ -1,7 +1,6 @@
 """Decides which tests and cases run in `make test`, in `make test-slow`, and only in `make test-all`."""
 
 import os
-from collections.abc import Sequence
 from pathlib import Path
 
 LONG_TESTS = frozenset(
@@ -29,8 +28,3 @@ def part(text: str) -> slice:
     if not 1 <= number <= count:
         raise ValueError(text)
     return slice(number - 1, None, count)
-
-
-def is_among(node_id: str, names: Sequence[str]) -> bool:
-    """Return whether `names` has this case's test function or its module."""
-    return node_id.partition("[")[0] in names or node_id.partition("::")[0] in names

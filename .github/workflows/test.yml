@@ -37,7 +37,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [lint, simulation, quick, slow, programs, mutants]
+        job: [lint, simulation, quick, slow, demo]
     steps:
       - uses: actions/checkout@v5
         with:
