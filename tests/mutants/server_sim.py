@@ -211,7 +211,7 @@ def a_copy_counts_once_a_majority_has_answered(patch):
     patch.setattr(OldCopy, "is_term_current", lambda copy: 2 * len(copy.silent()) < len(copy._raft.view.voting))
 
 
-@plant_in_servers("founding-list", "first-node-returns-empty-while-a-later-voter-is-down", pattern="on its disk")
+@plant_in_servers("initial-members", "first-node-returns-empty-while-a-later-voter-is-down", pattern="on its disk")
 def a_disk_joins_outside_the_initial_members(patch):
     """The leader counts only the votes of unlisted nodes."""
     left_behind = initial_members.left_behind
@@ -220,7 +220,7 @@ def a_disk_joins_outside_the_initial_members(patch):
     )
 
 
-@plant_in_servers("founding-list", "first-node-is-cut-off-from-ephemeral-voters", pattern="are a majority")
+@plant_in_servers("initial-members", "first-node-is-cut-off-from-ephemeral-voters", pattern="are a majority")
 def ephemeral_nodes_outvote_the_initial_members(patch):
     """The leader counts only the disks of unlisted nodes."""
     patch.setattr(initial_members, "left_behind", lambda listed, configuration, disks: set(disks) - set(listed))
@@ -301,7 +301,7 @@ def a_copy_of_the_only_voter_serves_beside_a_later_voter(patch):
     patch.setattr(OldCopyGuard, "heard", heard_and_met)
 
 
-@plant_in_servers("founder-is-dialed", "vanished-initial-member-still-seems-connected", pattern=_SECOND_CLUSTER)
+@plant_in_servers("initial-member-is-dialed", "vanished-initial-member-still-seems-connected", pattern=_SECOND_CLUSTER)
 def a_dead_connection_hides_a_wiped_initial_member(patch):
     """While a vanished member still seems connected, the others break off the handshake with its empty successor."""
     objection = peer_transport.PeerNetwork.objection
@@ -313,7 +313,7 @@ def a_dead_connection_hides_a_wiped_initial_member(patch):
     patch.setattr(peer_transport.PeerNetwork, "objection", early)
 
 
-@plant_in_servers("founder-is-dialed", "moved-first-node-returns-empty", pattern=_SECOND_CLUSTER)
+@plant_in_servers("initial-member-is-dialed", "moved-first-node-returns-empty", pattern=_SECOND_CLUSTER)
 def a_moved_first_node_is_dialed_at_its_first_address(patch):
     """A node without a leader returns to the address through which it joined, although that member has moved."""
     tick = JoinProtocol.tick
