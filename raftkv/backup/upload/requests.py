@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, ClassVar, Protocol, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from raftkv.backup.continuous.catalog import Catalog, read_whole
@@ -228,7 +228,7 @@ class Has(Struct, frozen=True, tag=True):
     """Returns whether all of `segments` exist."""
 
     result: ClassVar[Any] = bool
-    segments: set[LogSegment]
+    segments: set[LogSegment] = field(name="pieces")
 
     def run(self, session: Session) -> bool:
         return all(map(session.log.has, sorted(self.segments, key=str)))  # so that a simulation is repeatable
@@ -264,7 +264,7 @@ class Findings(Struct, frozen=True):
 
     gap: str
     base: str = ""
-    segments: int = 0
+    segments: int = field(default=0, name="pieces")
 
 
 class Audit(Struct, frozen=True, tag=True):
