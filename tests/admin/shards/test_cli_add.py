@@ -86,6 +86,7 @@ def test_voters_of_home_split_the_largest_group_although_each_run_is_interrupted
     cluster.start_joining()
     interrupt_after(add.Addition, "_change")
     interrupt_after(add.Addition, "_move")
+    cluster.wait("n3 to open its client port, once it has the data", lambda: cluster.shards("n3"))
     interrupt_after(add, "await_standbys")
     run(cluster.url, "shard", "add", "n3", "--yes", "--pause", 60)
     found = groups(cluster)
