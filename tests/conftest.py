@@ -33,7 +33,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the markers that sort tests into `make test`, `make test-slow` and `make torture`."""
-    config.addinivalue_line("markers", "long: waits for real time, or needs over a second of CPU; not in `make test`")
+    config.addinivalue_line("markers", "long: takes over 0.1 s (a few seconds if it guards safety on a virtual clock)")
     config.addinivalue_line("markers", "exhaustive: runs in `make test-all`; the release check runs a sample")
     config.addinivalue_line("markers", "simulated: runs on a virtual clock and network; counts as long")
     config.addinivalue_line("markers", "unsampled: set on the cases outside a sample; they run only in `make test-all`")

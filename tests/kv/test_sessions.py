@@ -274,7 +274,6 @@ def test_damaged_rows_of_sessions_are_noticed() -> None:
         KvMachine(driver.store)
 
 
-@pytest.mark.long
 @settings(max_examples=scaled(60), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_any_resending_applies_each_command_once(seed: int) -> None:

@@ -108,7 +108,6 @@ def change_of(roles: dict[str, str], before: Configuration) -> Change:
     return Change(voters=those("voters"), joining=joining, standbys=those("standbys"), removed=removed)
 
 
-@pytest.mark.long
 @given(roles=ROLES, granted=st.sets(st.sampled_from(NAMES)))
 def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted: set[str]) -> None:
     """A node that wins an election under one configuration of a change leaves too few for another one to be won under the next (thesis,
@@ -134,7 +133,6 @@ def test_no_two_quorums_decide_without_each_other(roles: dict[str, str], granted
             assert View(next_one).tally(others) is not Tally.WON
 
 
-@pytest.mark.long
 @given(roles=ROLES)
 def test_a_change_says_what_comes_of_it(roles: dict[str, str]) -> None:
     """After a change, the named nodes have their new roles, the others keep theirs, and the entry can be decoded."""

@@ -210,7 +210,6 @@ def retry(driver: Driver, rng: random.Random, length: int) -> tuple[list[Reply],
     return first, later
 
 
-@pytest.mark.long
 @settings(max_examples=scaled(40), deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_any_retrying_applies_each_command_once(seed: int) -> None:
@@ -238,7 +237,6 @@ def test_the_bounds_are_those_of_every_session() -> None:
     assert KvMachine(Driver().store)._client_sessions.limits == LIMITS
 
 
-@pytest.mark.long
 def test_sessions_opened_together_displace_those_used_longest_ago() -> None:
     """Also when they are as many as there may be: those used last stay, whatever the order of their names."""
     limits = Limits(sessions=2_000)

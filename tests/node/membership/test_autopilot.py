@@ -111,7 +111,6 @@ def test_a_response_restarts_the_grace_period() -> None:
     assert flight.due(EVALUATE_MS, WELL, WELL, GONE) == [("remove", "n4")]
 
 
-@pytest.mark.long
 def test_no_removal_leaves_less_room_for_failures() -> None:
     """For every number of voters, minimum, and number that is up: as many of those that are up may fail afterwards as before, or more."""
     for voters, least in itertools.product(range(2, 10), range(1, 10)):
@@ -170,7 +169,6 @@ def test_a_reason_that_comes_and_goes_moves_nothing(
         assert flight.due(EVALUATE_MS, blink[1], WELL, own=blink[0]) == []
 
 
-@pytest.mark.long
 def test_each_move_doubles_the_time_until_the_next() -> None:
     """So leadership that keeps coming back, or a successor that never takes over, costs clients less and less; an hour later it is
     forgotten."""
@@ -194,7 +192,6 @@ _CONDITIONS = st.builds(
 )
 
 
-@pytest.mark.long
 @given(st.lists(_CONDITIONS, min_size=2, max_size=7))
 def test_nodes_that_stay_as_they_are_do_not_pass_the_leadership_round(conditions: list[MemberState]) -> None:
     """Wherever it begins, it comes to rest at a node that is as good as any, and no node has it twice."""

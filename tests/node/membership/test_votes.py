@@ -50,7 +50,6 @@ def test_votes_stay_on_disks(voters, vacant, learners, moved, added):
     assert reassign(voters, 3, vacant, learners, disks) == (moved, [*added])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["close", "kill", "wipe"])
 def test_an_ephemeral_learner_never_gets_the_vote_of_a_disk(end):
     with running(3, voters=3) as scene:
@@ -66,7 +65,6 @@ def test_an_ephemeral_learner_never_gets_the_vote_of_a_disk(end):
         assert scene.configuration.voters == FIRST
 
 
-@pytest.mark.long
 def test_newcomers_vote_only_until_there_are_enough_voters():
     with running(1, voters=3) as scene:
         for name in ("n2", "n3", "n4"):
@@ -75,7 +73,6 @@ def test_newcomers_vote_only_until_there_are_enough_voters():
         assert (scene.configuration.voters, scene.configuration.learners) == (FIRST, ("n4",))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("leads", [False, True])
 def test_one_change_moves_a_silent_vote_and_its_holder_then_waits(leads):
     with running(3, voters=3) as scene:
@@ -92,7 +89,6 @@ def test_one_change_moves_a_silent_vote_and_its_holder_then_waits(leads):
         assert scene.configuration.learners == (gone.name,)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["kill", "shut_down"])
 def test_a_voter_keeps_its_vote_while_only_a_standby_could_take_it(end):
     with running(3, voters=3) as scene:
@@ -102,7 +98,6 @@ def test_a_voter_keeps_its_vote_while_only_a_standby_could_take_it(end):
         assert scene.configuration.voters == FIRST
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("at_once", [1, 3])
 def test_closing_voters_hand_their_votes_over(at_once):
     with running(3, voters=3) as scene:
@@ -114,7 +109,6 @@ def test_closing_voters_hand_their_votes_over(at_once):
         assert (scene.configuration.voters, scene.configuration.learners) == (("n4", "n5", "n6"), FIRST)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["kill", "pause"])
 def test_a_closing_voter_outwaits_an_election(end):
     with running(3, voters=3) as scene:
@@ -130,7 +124,6 @@ def test_a_closing_voter_outwaits_an_election(end):
         assert {*scene.configuration.voters} >= {other.name, "n4"}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_cut_off", [False, True])
 def test_closing_voters_outwait_a_stall_of_their_successors(is_cut_off):
     with running(3, voters=3) as scene:
@@ -151,7 +144,6 @@ def test_closing_voters_outwait_a_stall_of_their_successors(is_cut_off):
         assert scene.configuration.voters == ("n4", "n5", "n6")
 
 
-@pytest.mark.long
 def test_a_closing_leader_lets_another_lead_while_its_successor_stalls_and_gives_up_in_time():
     with running(3, voters=3) as scene:
         scene.join("n4", DISK).pause()
@@ -165,7 +157,6 @@ def test_a_closing_leader_lets_another_lead_while_its_successor_stalls_and_gives
         assert scene.configuration.voters == FIRST
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("delay_ms", [0, 300])
 def test_a_whole_service_stops_promptly_without_a_leader(delay_ms):
     with running(3, voters=3) as scene:
@@ -179,7 +170,6 @@ def test_a_whole_service_stops_promptly_without_a_leader(delay_ms):
         scene.until(lambda: not (learner.alive or voters[0].alive), 1_000)
 
 
-@pytest.mark.long
 def test_an_ephemeral_node_that_closes_leaves_nothing_behind():
     with running(2, voters=3) as scene:
         voter, waiting, _ = (scene.join(name) for name in ("n3", "n4", "n5"))
@@ -188,7 +178,6 @@ def test_an_ephemeral_node_that_closes_leaves_nothing_behind():
         assert (scene.configuration.voters, scene.configuration.learners) == (("n1", "n2", "n5"), ())
 
 
-@pytest.mark.long
 def test_a_voter_that_returns_empty_votes_only_after_it_has_caught_up():
     with running(3, voters=3) as scene:
         node = follower_of(scene)
@@ -198,7 +187,6 @@ def test_a_voter_that_returns_empty_votes_only_after_it_has_caught_up():
         assert scene.configuration.voters == FIRST
 
 
-@pytest.mark.long
 def test_a_newcomer_is_not_ready_while_a_voter_is_missing():
     """The platform would stop a second voter."""
     with running(3, voters=3) as scene:
@@ -207,7 +195,6 @@ def test_a_newcomer_is_not_ready_while_a_voter_is_missing():
         assert "n4" in scene.configuration.voters
 
 
-@pytest.mark.long
 def test_a_surplus_vote_ends_only_with_its_holder():
     with running(5, voters=3) as scene:
         scene.run(4_000)
@@ -217,7 +204,6 @@ def test_a_surplus_vote_ends_only_with_its_holder():
         scene.until(lambda: len(scene.configuration.voters) == 3)
 
 
-@pytest.mark.long
 def test_the_largest_setting_of_the_connected_members_holds_whoever_leads():
     with running(3) as scene:
         scene.nodes["n4"].voters, scene.nodes["n5"].voters = 3, 4
@@ -229,7 +215,6 @@ def test_the_largest_setting_of_the_connected_members_holds_whoever_leads():
         assert len(scene.configuration.voters) == 4
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("role", "rises"), [("learner", True), ("voter", False), ("standby", False)])
 def test_the_version_waits_for_every_stopped_member_but_a_replaced_one(role, rises):
     with running(3, voters=3, held="n1") as scene:
@@ -244,7 +229,6 @@ def test_the_version_waits_for_every_stopped_member_but_a_replaced_one(role, ris
         assert (versions.version == MACHINE_VERSION) == rises
 
 
-@pytest.mark.long
 def test_a_stopped_learner_is_needed_again_while_a_voter_is_down():
     with running(3, voters=3) as scene:
         learner = scene.join("n4", DISK)
@@ -255,7 +239,6 @@ def test_a_stopped_learner_is_needed_again_while_a_voter_is_down():
         scene.until(lambda: not scene.leader.node.votes.dispensable(), 500)
 
 
-@pytest.mark.long
 def test_a_paused_autopilot_moves_no_silent_vote():
     with running(3, voters=3) as scene:
         scene.join("n4", DISK)

@@ -53,7 +53,6 @@ def owners(found):
     return {name: one.state.slots for name, one in found.items() if not one.state.refusal}
 
 
-@pytest.mark.long
 def test_backups_of_any_moments_give_each_slot_one_owner_however_often_the_run_stops():
     """Home splits twice and its first child once. An open group always survives."""
     second, third = split(RELEASED, "b", 4096, 8191), split(OPENED, "c", 12288, 16383)

@@ -117,7 +117,6 @@ def every_opened_start():
             yield facts
 
 
-@pytest.mark.long
 def test_every_start_keeps_the_invariants_and_ends():
     for facts in every_opened_start():
         decision, own = decide(facts), facts.settings

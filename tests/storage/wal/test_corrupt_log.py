@@ -316,7 +316,6 @@ def test_a_crash_while_entries_are_written_again_leaves_corruption_or_none() -> 
         continue_and_check(driver)
 
 
-@pytest.mark.long
 def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing() -> None:
     """The corruption is there or no longer counts, and the entries after the state are there."""
     for driver in crashes(_begin_after):
@@ -334,7 +333,6 @@ def test_a_crash_while_the_log_is_begun_after_the_state_changes_all_or_nothing()
         assert driver.wal.uncertain_through is None
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("little_space", [False, True])
 def test_truncating_at_the_corruption_is_atomic(little_space: bool) -> None:
     """The corruption is there, or the log ends before it and the node is suspect up to its old end."""
@@ -354,7 +352,6 @@ def test_truncating_at_the_corruption_is_atomic(little_space: bool) -> None:
         continue_and_check(driver)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("little_space", [False, True])
 def test_a_crash_while_the_log_is_reset_changes_all_or_nothing(little_space: bool) -> None:
     """The corruption is there, or an empty log begins where it should; what the node has promised in its hard state stays."""

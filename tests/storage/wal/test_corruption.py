@@ -176,7 +176,6 @@ def expected(written: Written, path: str, offset: int) -> str:
     return "corrupt"
 
 
-@pytest.mark.long
 def test_a_flipped_byte_in_the_small_files_is_repaired_or_refused() -> None:
     """One slot, or one copy, is enough; the manifest has one copy, and damage to it stops the node."""
     written = write_log(sealed=True)

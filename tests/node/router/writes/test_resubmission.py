@@ -91,7 +91,6 @@ def test_a_deferred_fast_path_request_is_not_overtaken_by_its_connection():
     assert harness.answers(1) == harness.answers(2) == [1, 2]
 
 
-@pytest.mark.long
 def test_a_long_pipeline_outlasts_the_timeout_without_filling_the_log():
     """While it makes progress it does not time out, and each entry repeats only a few of its commands."""
     harness = small_entries(load=1)
