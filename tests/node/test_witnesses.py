@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from raftkv.node.driver import Driver
 from raftkv.node.peer_events import PeerEvents
-from raftkv_bench.loads.lockstep import Lockstep
 from raftkv_bench.resp import encode
+from tests.node.lockstep import Lockstep
 
 pytestmark = pytest.mark.long
 
