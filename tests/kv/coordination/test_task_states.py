@@ -29,6 +29,16 @@ SITUATIONS = {
     "backing off": ("scheduled", "", ["t", CLAIM, "FAIL t {fence} error"]),
     "postponed": ("scheduled", "", ["t", CLAIM, "POSTPONE t {fence} reason"]),
     "blocked": ("scheduled", 'AFTER ["gate"]', [GATE, "t"]),
+    "blocked again": (
+        "scheduled",
+        'AFTER ["gate","other"]',
+        [GATE, "ENQUEUE other r g x KEEP 1000", "t", "CANCEL gate", 1, "RETRY gate", 1],
+    ),
+    "backing off past a parent": (
+        "scheduled",
+        'AFTER ["gate"] EVENIFFAILED',
+        [GATE, "CANCEL gate", "t", CLAIM, "FAIL t {fence} error", "RETRY gate", 1, "CANCEL gate", 1],
+    ),
     "queued": ("queued", "", ["t"]),
     "interrupted": ("queued", "", ["t", *CRASH]),
     "retried": ("queued", "", ["t", CLAIM, "CANCEL t", "RETRY t"]),
@@ -37,7 +47,12 @@ SITUATIONS = {
         "LIMIT 1 KEY k SCOPE q",
         [f"{GATE} LIMIT 1 KEY k SCOPE q", "CLAIM 2 1 1 r g", "t"],
     ),
-    "running": ("running", "", ["t", CLAIM, "RELEASE t {fence}", 400, CLAIM]),
+    "displaced": (
+        "queued",
+        "LIMIT 1 KEY k SCOPE q",
+        ["t", f"{GATE} LIMIT 1 KEY k SCOPE q", "ENQUEUE urgent r g x KEEP 1000 LIMIT 1 KEY k SCOPE q PRIORITY 1"],
+    ),
+    "running": ("running", "", ["t", CLAIM, "RELEASE t {fence}", 400, CLAIM, 10]),
     "last attempt": ("running", "RETRIES 0", ["t", CLAIM]),
     "last crash": ("running", "", ["t", *[*CRASH, 400] * 4, CLAIM]),
     "crashes within its retries": ("running", "RETRIES 5", ["t", *[*CRASH, 400] * 4, CLAIM]),
@@ -66,8 +81,8 @@ def named(*names):
 
 
 SAME = "the state stays"
-FOR_A_TIME = named("delayed", "timed", "backing off", "postponed")
-READY = named("queued")[:3]
+FOR_A_TIME = named("delayed", "timed", "backing off", "backing off past a parent", "postponed")
+READY = ("queued", "interrupted", "retried")
 RUNNING, FINISHED, UNKNOWN = named("running"), named("done", "failed", "cancelled"), named(None)
 OTHERS = tuple(SITUATIONS)
 ANYTHING = object()
@@ -214,7 +229,7 @@ CASES = [
     (situation, company)
     for situation, (_, options, steps) in SITUATIONS.items()
     for company, (version, *_) in COMPANY.items()
-    if version > 8 or not ("AFTER" in f"{options} {steps}" or options.startswith("AT"))
+    if version > 8 or not ("AFTER" in f"{options} {steps}" or situation in ("timed", "displaced"))
 ]
 
 
