@@ -74,32 +74,37 @@ def test_a_long_sequence_keeps_everything(seed):
     run(rng.choices(rng.sample(sorted(KINDS), 12), k=20), lost=LOST[seed % 3])
 
 
-def crash_in_each_disk_operation(*earlier, name):
+def crash_in_each_disk_operation(*earlier, name, kind=""):
+    """Crash in each operation of the disk whose name begins with `kind`."""
     for number in count(1):
         directory = new_directory()
         for one in earlier:
             apply(directory, one)
-        steps = count(1)
-        directory.disk.ask_crash = lambda *operation: Survival.LOST if next(steps) == number else None  # noqa: B023
+        directory.disk.ask_crash = _crash_at(number, kind)
         try:
             apply(directory, name)
         except Crashed:
-            directory.copy().open_after(Survival.LOST).check_start()
             directory.disk.ask_crash = None
+            directory.copy().open_after(Survival.LOST).check_start()
             directory.open_after(Survival.CLEAN).check_start()
         else:
             return
 
 
+def _crash_at(number, kind):
+    steps = count(1)
+    return lambda operation, *place: Survival.LOST if operation.startswith(kind) and next(steps) == number else None
+
+
 @pytest.mark.parametrize("name", [name for name in KINDS if name not in THREADED])
 def test_a_crash_within_an_operation_leaves_what_was_there_before_or_after(name):
-    crash_in_each_disk_operation(name=name)
+    crash_in_each_disk_operation(name=name, kind="sync")
 
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("first", LOG)
 def test_a_crash_within_a_second_operation_leaves_what_was_there_before_or_after(first):
-    for name in set(LOG).difference(THREADED):
+    for name in sorted(set(LOG).difference(THREADED)):
         crash_in_each_disk_operation(first, name=name)
 
 

@@ -59,7 +59,7 @@ class Network:
             raise OSError("no route to host")
         request = "ShowEpoch" if handshake.own.epoch else "Hello"
         connection = _Connection(self, sender, peer, self._sent[sender, peer], request, len(self.steps))
-        self._sent[sender, peer] = request
+        self._sent[sender, peer] = f"{request} to {peer.role}"
         await connection.step(DIAL)
         await asyncio.sleep(DELAY_S)
         if peer.port is None:
@@ -70,7 +70,10 @@ class Network:
 
     def name_request(self, sender, peer, dial, request):
         """A dial turns out to be that of `request`, and not of a mere handshake."""
-        self._sent[sender, peer], self.steps[dial] = request, self.steps[dial]._replace(request=request)
+        self._sent[sender, peer], self.steps[dial] = (
+            f"{request} to {peer.role}",
+            self.steps[dial]._replace(request=request),
+        )
 
     async def step(self, sender, peer, *what):
         """Return once the packet arrives, which may be never."""

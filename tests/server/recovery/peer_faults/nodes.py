@@ -107,6 +107,8 @@ class Node:
         self.disk, self.data, self.leader = Disk(), None, None
         self.process = self.port = None
         self.is_running = self.is_superseded = self.was_wiped = False
+        self.volume = None
+        """A disk that is not mounted. A restart mounts it, unless the node has been held."""
         self.trait = ""
         """Its role while it has no leader in the new epoch, if it has a special one in the scenario."""
         self._cluster, self.settings = cluster, _settings(name, host, is_service)
@@ -132,6 +134,8 @@ class Node:
 
     def start(self):
         if not (self.process or self.is_superseded):
+            if self.volume and self.record is None:
+                self.disk, self.volume = self.volume, None
             self.process = Process(self)
             self._cluster.processes.append(self.process)
             self.process.spawn(self._serve())

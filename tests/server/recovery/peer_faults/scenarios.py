@@ -9,7 +9,7 @@ from raftkv.errors import RaftkvError, Uncertain
 from raftkv.server.config.settings import Address
 from tests.server.recovery.peer_faults import restored
 from tests.server.recovery.peer_faults.loop import Process
-from tests.server.recovery.peer_faults.nodes import PEER_PORT, SECRET, SERVICE
+from tests.server.recovery.peer_faults.nodes import PEER_PORT, SECRET, SERVICE, Disk
 from tests.server.recovery.peer_faults.rules import TRUE_EXIT
 from tests.server_sim.disasters.history import COMPLETES, SPARES_CLUSTER, STOPS_MAJORITY
 
@@ -175,6 +175,16 @@ async def unlisted(cluster, operator):
     operator.listed = [n1, n2]
 
 
+async def unmounted(cluster, operator):
+    """The only voter is empty. The standby seems empty too, but would have newer data after a restart."""
+    n1, n2 = operator.listed = _add(cluster, 2)
+    cluster.create([n1], [n2], writes={n2: 9}, backed_up=5)
+    volume, n2.disk, n2.trait = n2.disk, Disk(), "unmounted"
+    await operator.start(*cluster)
+    n2.volume = volume
+    await operator.recover()
+
+
 async def moved(cluster, operator):
     """Empty nodes have the members' names at new addresses. A survivor with newer data runs at its old one."""
     survivor, lost = _add(cluster, 2)
@@ -283,7 +293,7 @@ async def late(cluster, operator):
 SCENARIOS = {
     one.__name__: one
     for one in (
-        *(restore, majority, standby, local_backup, unlisted, moved, cut_off),
+        *(restore, majority, standby, local_backup, unlisted, unmounted, moved, cut_off),
         *(leaderless, cancelled, service, straggler, declared_lost, late),
         *(restored.restored_beside_majority, restored.restored_beside_leader, restored.restored_as_replacement),
     )

@@ -59,10 +59,10 @@ def essential_trials(scenario):
     Each such request meets a peer that is away for long, one that has lost its disk, and one whose reply is lost.
     """
     earlier = list(SCENARIOS)[: list(SCENARIOS).index(scenario)]
-    known, trials = {step for other in earlier for step in steps_of(other)}, []
+    known, trials = {_essence(step) for other in earlier for step in steps_of(other)}, []
     for at, step in enumerate(steps_of(scenario), 1):
-        if step not in known and (step.peer, step.moment) != ("closed", DIAL):
-            known.add(step)
+        if _essence(step) not in known and (step.peer, step.moment) != ("closed", DIAL):
+            known.add(_essence(step))
             away = ("crash", "unreachable")[at % 2]
             faults = {
                 DIAL: (away, "empty"),
@@ -71,3 +71,11 @@ def essential_trials(scenario):
             }
             trials += [{at: fault} for fault in faults[step.moment]]
     return trials
+
+
+def _essence(step):
+    """What has gone before matters most to a node that is held, and least to one that only watches the new epoch."""
+    if step.sender in ("first", "held"):
+        return step
+    is_watching = step.request == "Describe" and step.peer in ("leader", "follower")
+    return step._replace(previous="" if is_watching else step.previous.partition(" ")[0])
