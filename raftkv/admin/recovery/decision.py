@@ -150,7 +150,7 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
             what = "is ephemeral, has restore_if_empty, or is an embedded node of release 3.0"
             raise InvalidRequest(f"{one.name} {what}; stop it, or {_OFFLINE}")
     for hold in survey.holds.values():
-        if hold.first in survey.answers and not hold.has_begun:  # it may have answered before it recorded the plan
+        if hold.first in survey.answers and not _has_begun(hold, survey):  # it may have answered before it had the plan
             raise Unavailable(f"{hold.first} has not ended an earlier attempt{cancel}")
     _check_one_cluster(holders)
     if holders and (electors := _electors(holders)):
@@ -165,6 +165,11 @@ def check_nodes(survey: Survey, lost: Collection[NodeId]) -> None:
             f"--join leads only to {', '.join(survey.answers)}, and the nodes have voters={survey.service_voters}. "
             "Start that many instances, and let the name list them all, also those that are not ready"
         )
+
+
+def _has_begun(recovery: Recovery, survey: Survey) -> bool:
+    """A held node may not know what another one shows by being in the epoch."""
+    return recovery.has_begun or any(one.cluster_id == recovery.id for one in survey.answers.values())
 
 
 def _reasons(silent: Mapping[str, str]) -> str:
@@ -258,7 +263,7 @@ def highest(survey: Survey, backups: Sequence[Backup]) -> Reach:
 
 def release_order(survey: Survey, recovery: Recovery, lost: Collection[NodeId]) -> list[NodeId]:
     """Return the nodes to release. Its first node precedes the others, because it can then no longer begin."""
-    if recovery.has_begun or any(one.cluster_id == recovery.id for one in survey.answers.values()):
+    if _has_begun(recovery, survey):
         raise InvalidRequest("the new epoch has begun, so the recovery can only be finished; repeat its command")
     if demand := demand_for({recovery.first}.difference(survey.answers), lost):
         raise Unavailable(demand)

@@ -149,7 +149,7 @@ class Node:
 
     def wipe(self):
         self.kill()
-        self.disk, self.data, self.is_superseded, self.was_wiped = Disk(), None, False, True
+        self.disk, self.volume, self.data, self.is_superseded, self.was_wiped = Disk(), None, None, False, True
 
     def _halt(self):
         self.port, self.leader, self.is_running = None, None, False

@@ -99,11 +99,14 @@ class Operator:
         return all((record := node.record) is None or record.is_done for node in self._cluster if node.process)
 
     async def finish(self):
-        """The nodes complete or abandon the recovery by themselves, unless a disk was lost. Repeating the command does."""
+        """The nodes complete or abandon the recovery by themselves, unless a node was lost. Then the command does."""
         cluster, rules = self._cluster, self._rules
-        await self.wait(lambda: True)
-        if not any(node.was_wiped for node in cluster):
-            rules.require(await self.wait(self._is_at_rest), COMPLETES, "the nodes neither complete it nor give up")
+
+        def needs_command():
+            return any(node.was_wiped or node.is_superseded for node in cluster)
+
+        is_at_rest = await self.wait(lambda: needs_command() or self._is_at_rest())
+        rules.require(is_at_rest, COMPLETES, "the nodes neither complete it nor give up")
         for _ in range(REPEATS):
             if await self.wait(self._is_whole, 0):
                 break
@@ -280,6 +283,21 @@ async def declared_lost(cluster, operator):
     await operator.recover()
 
 
+async def first_lost(cluster, operator):
+    """The first node loses its disk once the second has entered the epoch, still empty. The third has not heard of it."""
+    n1, n2, n3 = operator.listed = _add(cluster, 3)
+    cluster.create([n1, n2, n3], writes={n1: 9}, backed_up=5)
+    await operator.start(*cluster)
+    command = asyncio.ensure_future(operator.recover())
+    while not (command.done() or (n2.is_running and n2.data.identity.epoch)):
+        if n3.port and n3.port.held:
+            n3.kill()
+        await asyncio.wait([command], timeout=0.01)
+    n1.wipe()
+    await operator.start(n1, n3)
+    await command
+
+
 async def late(cluster, operator):
     """An empty node starts once the epoch has begun without it, and the command tells it to join."""
     n1, n2, n3 = operator.listed = _add(cluster, 3)
@@ -296,5 +314,6 @@ SCENARIOS = {
         *(restore, majority, standby, local_backup, unlisted, unmounted, moved, cut_off),
         *(leaderless, cancelled, service, straggler, declared_lost, late),
         *(restored.restored_beside_majority, restored.restored_beside_leader, restored.restored_as_replacement),
+        first_lost,
     )
 }

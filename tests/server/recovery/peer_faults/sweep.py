@@ -47,9 +47,11 @@ def steps_of(scenario):
     return run(scenario, {})
 
 
-def all_trials(scenario):
-    """Return every fault at every step."""
-    steps = enumerate(steps_of(scenario), 1)
+def all_trials(scenario, *, repeats=True):
+    """Return every fault at every step. Without `repeats`, only the first of several like steps counts."""
+    steps = list(enumerate(steps_of(scenario), 1))
+    if not repeats:
+        steps = sorted({_essence(step): (at, step) for at, step in reversed(steps)}.values())
     return [{at: fault} for at, step in steps for fault in FAULTS if fault != "quick-restart" or step.moment == DIAL]
 
 
