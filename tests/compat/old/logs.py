@@ -18,7 +18,7 @@ from raftkv.errors import RaftkvError
 from raftkv.kv.batch import decode_batch
 from raftkv.kv.commands.locks import LocalWait
 from raftkv.kv.commands.table import _CLASSES, decode_applied
-from raftkv.kv.cost_limits import Budget
+from raftkv.kv.limits.cost_limits import Budget
 from raftkv.kv.replies import encode_replies
 from raftkv.kv.state_machine import KvMachine
 from raftkv.kv.versions import MACHINE_VERSION
@@ -26,7 +26,14 @@ from raftkv.sim.env.disk import SimDisk
 from raftkv.sim.env.store import ModelStore
 from tests.compat.recordings import Step, abridged, save_logs
 
-TESTS = ("tests/kv", "tests/lua", "tests/router", "tests/tasks", "tests/coordination", "tests/sim/workloads")
+TESTS = (
+    "tests/kv",
+    "tests/server/lua",
+    "tests/node/router",
+    "tests/tasks",
+    "tests/coordination",
+    "tests/sim/workloads",
+)
 MAX_LINES_PER_LOG = 1_500_000
 """A log ends once it has executed so many lines, which keeps the replay quick."""
 MAX_COMPRESSED_BYTES = 100_000

@@ -13,8 +13,8 @@ from tests.kv.driver import Driver
 
 BUDGET_PLACE = (RULES[5], "budget")
 LONG_TESTS = (
-    "tests/kv/test_long_names.py", "tests/kv/test_long_strings.py", "tests/kv/test_deletions.py", "tests/kv/test_cleanup.py",
-    "tests/kv/test_databases.py", "tests/lua/test_effects.py", "tests/shards/test_steps.py",
+    "tests/kv/test_long_names.py", "tests/kv/test_long_strings.py", "tests/kv/state/test_deletions.py", "tests/kv/apply/test_cleanup.py",
+    "tests/kv/rows/test_databases.py", "tests/server/lua/test_effects.py", "tests/kv/shards/test_steps.py",
 )  # fmt: skip
 LATER_WRITES = (
     "EXPIRE lasting 100", "GETEX lasting PERSIST", "PERSIST expiring", "SETRANGE expiring 65530 across-a-boundary",

@@ -11,8 +11,8 @@ from tests.compat.old.v5.record_logs import LONG_TESTS, long_data_log
 from tests.compat.recordings import save_log
 
 NEW_LONG_TESTS = (
-    "tests/kv/types/test_chunked_strings.py", "tests/kv/commands/test_hash_combined.py", "tests/lua/test_functions.py",
-    "tests/lua/test_functions_in_router.py", "tests/router/test_logged_reads.py",
+    "tests/kv/types/test_chunked_strings.py", "tests/kv/commands/test_hash_combined.py", "tests/server/lua/test_functions.py",
+    "tests/server/lua/test_functions_in_router.py", "tests/node/router/test_logged_reads.py",
 )  # fmt: skip
 
 
