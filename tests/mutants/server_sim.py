@@ -76,7 +76,7 @@ def plant_in_servers(rule, scenario, *, finds=rules.SPARES_MAJORITY, pattern="")
     def register(mutate):
         @functools.wraps(mutate)
         def everywhere(patch):
-            patch.setenv(MUTANT_VARIABLE, f"{__name__}:{mutate.__name__}")
+            patch.setenv(MUTANT_VARIABLE, f"{mutate.__module__}:{mutate.__name__}")
             mutate(patch)
 
         return plant(rule, by=SimulatedServers((finds,), scenario=scenario, pattern=pattern))(everywhere)

@@ -49,6 +49,10 @@ class OpenNode:
         return self._node.replica.machine.shards.suspended
 
     @property
+    def machine(self):
+        return self._node.replica.machine
+
+    @property
     def is_running(self):
         """Whether it has finished starting, and has not begun to stop."""
         return self._server._readiness is not None and not self._server._stop.is_set()

@@ -30,6 +30,8 @@ class Network:
         """The pairs of machines of which the first cannot reach the second."""
         self.delay_s = LAN_DELAY_S
         """The longest time that a packet takes to another machine."""
+        self.lags = {}
+        """By machine and address: the share of the packets between them that are late, and by how many seconds."""
         self.names = {}
         """The address of each host name."""
         self.services = {}
@@ -53,7 +55,9 @@ class Network:
 
     def draw_delay_s(self, source, address):
         longest_s = LOOPBACK_DELAY_S if source.address == address else self.delay_s
-        return longest_s * (0.3 + 0.7 * SCHEDULER.rng.random())
+        share, lag_s = self.lags.get((source, address), (0, 0))
+        is_late = share and SCHEDULER.rng.random() < share
+        return longest_s * (0.3 + 0.7 * SCHEDULER.rng.random()) + lag_s * is_late
 
     def heal(self, names):
         """End all faults, and give the host names their addresses in `names`."""

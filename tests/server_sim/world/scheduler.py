@@ -19,6 +19,8 @@ class Process:
 
     def __init__(self, name, machine):
         self.name, self.machine, self.is_alive = name, machine, True
+        self.paused_until_s = -math.inf
+        """Until then its fibers do not run, as after SIGSTOP."""
         self.answered = set()
         """The peers that have told its node their term and log position. One direction of a link suffices for that."""
 
@@ -41,6 +43,8 @@ class Scheduler:
         self.now_ns, self.now_s = 0, 0.0
         self.events_run = 0
         self.fibers = []
+        self.after_step = None
+        """Is called with the process whenever one of its fibers has run. It must not block."""
         self._events, self._order = [], count()
 
     def later(self, seconds, action, *arguments):
@@ -78,8 +82,13 @@ class Scheduler:
             if action:
                 action(*arguments)
             elif (fiber := arguments[0]).waits == arguments[1] and fiber.process.is_alive:
+                if self.now_s < fiber.process.paused_until_s:
+                    self.wake(fiber, fiber.process.paused_until_s - self.now_s)
+                    continue
                 fiber.waits += 1
                 fiber.switch()
+                if self.after_step:
+                    self.after_step(fiber.process)
 
 
 class Waiters:

@@ -22,8 +22,10 @@ _PROBE = None
 
 listeners = {}
 """By machine and port: the process that listens there, and the function that takes a new `Endpoint`."""
+fatal_words = {}
+"""By process: the bytes from whose packet on a connection of that process delivers nothing, and reports no error."""
 _dialed = {}
-"""By the same: the connections."""
+"""By process and remote address: the connections."""
 _endpoints = []
 _ports = count(40_000)
 
@@ -56,6 +58,8 @@ class Endpoint:
                 SCHEDULER.later(value, self._keep_alive)
 
     def send(self, packet):
+        if (word := fatal_words.get(self.process)) and packet and word in packet:
+            self.is_gone = True
         if not self.is_gone:
             delay_s = NETWORK.draw_delay_s(self.process.machine, self.remote[0])
             self._arrival_s = max(self._arrival_s + 1e-8, SCHEDULER.now_s + delay_s)
@@ -154,6 +158,10 @@ def pair(process):
     near, far = Endpoint(process, place, place), Endpoint(process, place, place)
     near.other, far.other = far, near
     return near, far
+
+
+def endpoints_of(process):
+    return [endpoint for endpoint in _endpoints if endpoint.process is process]
 
 
 def end_process(process, *, closes):
