@@ -102,6 +102,17 @@ def _create_unasked(patch, members_for):
     patch.setattr(decision, "_use_answers", creating)
 
 
+@plant_in_servers("existing-cluster", "contact-restarts-as-it-is-asked", pattern="say that the cluster exists")
+def a_failed_inquiry_means_that_there_is_no_cluster(patch):
+    """An empty node creates a cluster of its own if its contact refuses the connection."""
+
+    def alone(facts):
+        has_failed = any(isinstance(answer, OSError) for answer in (facts.answers or {}).values())
+        return has_failed and facts.settings.join and {facts.settings.name: facts.settings.peer_address}
+
+    _create_unasked(patch, alone)
+
+
 @plant_in_servers("existing-cluster", "service shake", pattern="without `raftkv bootstrap`")
 def a_count_of_empty_nodes_creates_a_cluster(patch):
     """Instances create a cluster once their name lists `voters` of them, as it does after they have lost their volumes."""

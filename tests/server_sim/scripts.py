@@ -13,7 +13,8 @@ The steps cover:
 - members: one to three initial members; `raftkv bootstrap` run again; voters and standbys; the membership commands;
   members that stay down for long or never return; many dead standbys; a return to an earlier name.
 - `voters`, in every fourth even seed: the same moves, and deployments that replace each node by one with a new name.
-- processes: stops and kills, also during a start; a supervisor that restarts whatever exits.
+- processes: stops and kills, also during a start; a supervisor that restarts whatever exits; a peer that fails
+  between two requests of a starting node.
 - data: wiped directories and unmounted volumes; copies and snapshots that are put back; `raftkv recover`; a restore of the
   whole cluster.
 - the network: loopback or a LAN; delay; full, one-way and partial partitions; a node that only standbys reach; machines
@@ -31,6 +32,7 @@ from random import Random
 from tests.automation.scripts import HOSTS, Script
 
 KINDS_PER_SEED = (2, 2, 3, 3, 4)
+PEER_FAULTS = ("crash", "restart", "empty", "unreachable", "timeout")
 
 
 def draw_script(seed):
@@ -92,6 +94,8 @@ class _Simulated(Script):
             steps += [*sequel(), "settle", "repair"]
         if self._rng.random() < 0.15:
             steps += [*self._change_settings(), "settle", "repair"]
+        if self._rng.random() < 0.25:
+            steps += [*self._fail_a_peer(), "settle", "repair"]
         return "; ".join(steps)
 
     def _change_settings(self):
@@ -100,6 +104,13 @@ class _Simulated(Script):
         for value in self._rng.sample(values, len(values)):
             stop, *rest = self._restart()
             yield from [*self._maybe(0.5, f"configure {value}"), stop, f"configure {value}", *rest, "settle"]
+
+    def _fail_a_peer(self):
+        """A node starts, mostly without its data, and one of its first dials meets a peer that has just failed."""
+        rng, host = self._rng, self._one()
+        yield from self._stop([host])
+        yield from self._maybe(0.7, f"wipe {host}", f"join {host}")
+        yield f"trip {host} {rng.randint(1, 4)} {rng.choice(PEER_FAULTS)}"
 
     def _sequels(self):
         """Return the probability of each sequel."""

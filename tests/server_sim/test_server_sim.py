@@ -13,7 +13,7 @@ import pytest
 from tests.compat.release import ROOT
 from tests.server_sim import excuses
 from tests.server_sim.scenarios import KNOWN_FAULTS, SCENARIOS
-from tests.server_sim.scripts import draw_script
+from tests.server_sim.scripts import PEER_FAULTS, draw_script
 from tests.server_sim.steps import Operator
 
 THREE = "network names; install n1; install n2; install n3 embedded ephemeral; load busy; create n1 n2 n3"
@@ -56,6 +56,25 @@ def test_a_repair_waits_for_a_node_that_several_initial_members_refuse():
 @pytest.mark.parametrize("first", range(1, 300, 5))
 def test_a_disaster_takes_one_command_however_often_that_is_interrupted(first):
     done = simulate("--script", "disaster", "--first", first, "--seeds", 5)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("first", range(0, 58, 2))
+@pytest.mark.parametrize("fault", PEER_FAULTS)
+def test_a_recovery_survives_a_peer_that_fails_before_any_dial(fault, first):
+    done = simulate("--script", f"disaster majority peer-{fault}", "--first", first, "--seeds", 2)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("number", range(1, 5))
+@pytest.mark.parametrize("fault", PEER_FAULTS)
+def test_an_empty_node_joins_although_a_peer_fails_before_any_dial(fault, number):
+    script = "network lan; install n1; install n2; install n3; recommended; create n1 n2 n3; wipe n3"
+    done = simulate("--script", f"{script}; trip n3 {number} {fault}; settle; repair")
     assert done.returncode == 0, done.stdout + done.stderr
 
 

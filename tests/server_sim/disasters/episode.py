@@ -24,11 +24,14 @@
 | second-operator | the sender pauses, and another begins, which may not reach one of the nodes |
 | rival | another command begins at the same time, and each reaches a node that the other does not |
 | return | the sender pauses, and a majority that was cut off returns |
+| peer-crash and so on | the peer that the command or a node dials next fails, in one of the ways of `peer_faults` |
 """
 
+import re
+import sys
 from random import Random
 
-from tests.server_sim import log
+from tests.server_sim import log, peer_faults
 from tests.server_sim.disasters import history as rules
 from tests.server_sim.disasters import moved, service, sharded
 from tests.server_sim.disasters.interruptions import Steps
@@ -48,7 +51,7 @@ FAULTS = {
     "second-operator": 11,
     "rival": 1,
     "return": 7,
-}
+} | {f"peer-{fault}": 59 for fault in peer_faults.SECONDS}
 """About how many steps each fault can strike at."""
 ONLY_AFTER = {"return": "cut-off", "rival": "all", "straggler": "majority"}
 REPEATS = 3
@@ -57,7 +60,8 @@ COMPLETION_S = 30
 
 def run(seed, root, loss="any", fault="any"):
     """Raises `Violation`."""
-    rng = Random(f"disaster {seed}")
+    # While the seeds sweep over the dials of a recovery, the disaster stays the same.
+    rng = Random(f"disaster {seed // FAULTS[fault] if fault.startswith('peer-') else seed}")
     if loss == "sharded":
         sharded.run(root, rng)
         return
@@ -183,9 +187,12 @@ class Episode:
     def _recover(self):
         site = self._site
         kinds = ("requests", "syncs") if self._fault in ("node-crash", "both-crash") else ("requests",)
-        steps = Steps(self._step, kinds, self._strike)
+        is_peer = self._fault.startswith("peer-")
+        steps = peer_faults.HeldDial(site.hosts, self._step) if is_peer else Steps(self._step, kinds, self._strike)
         self._commands.append(site.command(*self._words))
-        if self._fault == "rival":
+        if is_peer:
+            self._fail_peer(steps)
+        elif self._fault == "rival":
             self._start_rival()
         elif self._fault == "straggler":
             self._hold_back_a_node()
@@ -206,6 +213,20 @@ class Episode:
             self._rejoin_stopped()
             site.start(*site.hosts)
             codes.append(site.finish(site.command(*self._words)))
+
+    def _fail_peer(self, dial):
+        """The disk that is lost must have no data. A node's writes may be lost once the command has said so."""
+        site, command = self._site, self._commands[0]
+        site.wait(lambda: dial.peer or not command.is_alive)
+        dial.close()
+        if peer := dial.peer:
+            self._has_struck = True
+            has_data = any(host is peer and last.index for (host, _), last in self._history.reached.items())
+            takes_part = (peer.process and peer.process.server._plans) or len(self._history.epochs) > 1
+            dial.fail(self._fault.removeprefix("peer-"), site, may_wipe=not (has_data or takes_part))
+            site.finish(command)
+            if peer in self._witnesses and re.search(rf"{peer.name}[\w, ]* may have them", sys.stdout.getvalue()):
+                self._witnesses.remove(peer)
 
     def _await_nodes(self):
         """Without the command, the nodes complete the recovery if one of them has recorded it."""

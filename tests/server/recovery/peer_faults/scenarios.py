@@ -110,7 +110,8 @@ class Operator:
         for _ in range(REPEATS):
             if await self.wait(self._is_whole, 0):
                 break
-            await self.recover()
+            if "cannot be held" in str(await self.recover()):
+                await self.cancel()
             await self.wait(self._is_whole, 2)
         rules.require(
             await self.wait(self._is_whole), COMPLETES, "repeating the command does not bring the cluster back"
