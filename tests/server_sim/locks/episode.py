@@ -10,7 +10,7 @@ from tests.server_sim.hosts import Host
 from tests.server_sim.locks.beliefs import FREED, RETURNS, Beliefs, require
 from tests.server_sim.locks.faults import Faults
 from tests.server_sim.locks.grants import Grants
-from tests.server_sim.locks.programs import SLOTS, TAKEN, Program
+from tests.server_sim.locks.programs import ABANDONED, SLOTS, TAKEN, Program
 from tests.server_sim.world.network import NETWORK
 from tests.server_sim.world.scheduler import SCHEDULER, Fiber, current_process
 
@@ -61,7 +61,8 @@ def run(seed, root, nodes=None, seconds=None):
     beliefs = Beliefs(Grants(cluster.hosts))
     _record_owners(beliefs.owners)
     own_lease = cluster.call("RAFTKV.LEASE.GRANT", 1_000_000)
-    cluster.call("RAFTKV.LOCK.ACQUIRE", TAKEN, own_lease)
+    for name in (TAKEN, ABANDONED):
+        cluster.call("RAFTKV.LOCK.ACQUIRE", name, own_lease)
     SCHEDULER.after_step = beliefs.after_step
     end_s, programs = SCHEDULER.now_s + length_s, []
     faults, fibers = Faults(cluster, programs, beliefs, rng, TTL_S), []
@@ -82,6 +83,7 @@ def run(seed, root, nodes=None, seconds=None):
         # Uncontended locks are granted at once, so their replies are the ones that can arrive after a deadline.
         own = [f"{kind}/{number}" for kind in ("Lock", "Lock", "Election")]
         uses = ["Lease", *SLOTS, *own] if names is UNRELIABLE else ["Lock", rng.choice(list(SLOTS)), own[0]]
+        uses += [ABANDONED] * (names is RELIABLE and form == "asyncio")
         url = f"{cluster.url}?timeout={3 if names is UNRELIABLE else 1}"
         programs.append(Program(f"p{number}", machine, form, url, TTL_S, ["Lease", TAKEN, *uses], end_s, beliefs, seed))
         fibers.append(Fiber(current_process(), partial(disturb, names, 0, programs[-1])))

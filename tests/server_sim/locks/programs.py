@@ -15,12 +15,14 @@ from raftkv.client.operation import run_blocking
 from raftkv.coordination.backend import GRACE_S
 from raftkv.errors import LockLost, Refused, Uncertain
 from tests.server_sim import log
-from tests.server_sim.locks.beliefs import KEPT, REPORTED, RETURNS, TOKENS, Belief, require, simulated
+from tests.server_sim.locks.beliefs import GRANTED, KEPT, REPORTED, RETURNS, TOKENS, Belief, require, simulated
 from tests.server_sim.world.scheduler import SCHEDULER, Fiber, Process
 
 SLOTS = {"Lock": 1, "Semaphore": 2, "Election": 1}
 TAKEN = "Lock/taken"
 """The operator holds it until the faults have ended, so its waiters wait through all of them."""
+ABANDONED = "Lock/abandoned"
+"""The operator holds it too, and each wait for it is cancelled."""
 WAKING_S = 0.005
 
 
@@ -185,19 +187,20 @@ class LockWorker(Worker):
         self._last_lease = 0
 
     async def round(self):
+        if self.lock.name == ABANDONED:
+            await self._abandon()
+            return
         is_block = self.kind != "Election" and self.rng.random() < 0.4
         if not (belief := await self._acquire(is_block)):
             return
         await (self._stay(belief) if is_block else self._use(belief))
-        if is_block and self.rng.random() < 0.3:  # the block ends before a renewal can report this
-            self.beliefs.revoked.add(belief.lease)
-            with self.failing("revocation"):
-                await done(self.program.client.execute("RAFTKV.LEASE.REVOKE", belief.lease))
-        while self.kind == "Election" and self.rng.random() < 0.3 and SCHEDULER.now_s < self.program.end_s:
+        if is_block:
+            await self._maybe_revoke(belief)
+        while self.kind == "Election" and self.rng.random() < 0.7 and SCHEDULER.now_s < self.program.end_s:
             if not belief.lost.is_set():
                 token = await done(self.lock.campaign(timeout=0)) and self.lock.token
                 require(token == belief.token, TOKENS, f"{belief} has campaigned again, and has token {token}")
-                continue
+                break
             self.beliefs.end(belief)
             self.reach("campaign after a loss")
             with self._asking():
@@ -211,6 +214,14 @@ class LockWorker(Worker):
             await (self._leave_block(belief) if is_block else self._release())
         if not is_block and self.rng.random() < 0.2:
             await self._write(belief, is_released=True)
+
+    async def _abandon(self):
+        if SCHEDULER.now_s >= self.program.end_s:  # the operator is about to release it
+            return
+        with self._asking(), self.failing("acquire"):
+            async with asyncio.timeout(0.2 * self.program.ttl_s * self.rng.random()):
+                require(not await self.lock.acquire(), GRANTED, f"{self.program.name} has got the operator's lock")
+        await self.sleep(0.1)
 
     @contextmanager
     def _asking(self):
@@ -284,8 +295,16 @@ class LockWorker(Worker):
             if not self.is_async:
                 self._ask_whether_locked(belief)
             self._ask_whether_owned(belief)
-        if self.rng.random() < 0.4:
+        if self.rng.random() < 0.6:
+            await self._maybe_revoke(belief)
             await self._write(belief)
+
+    async def _maybe_revoke(self, belief):
+        """Act as an operator who revokes the lease just before the next call, so that no renewal has reported that."""
+        if self.rng.random() < 0.4:
+            self.beliefs.revoked.add(belief.lease)
+            with self.failing("revocation"):
+                await done(self.program.client.execute("RAFTKV.LEASE.REVOKE", belief.lease))
 
     async def _write(self, belief, *, is_released=False):
         began_s = SCHEDULER.now_s

@@ -12,7 +12,6 @@ IN_EACH_FORM = (
     "late grant",
     "belief in a revoked lease",
     "expiry of a lock in use",
-    "spare lease",
     "end of max_hold",
     "timeout of a waiter",
     "waiter during an outage",
@@ -21,6 +20,7 @@ IN_EACH_FORM = (
 )
 IN_ANY_FORM = (
     "late renewal",
+    "spare lease",
     "renewal after the deadline",
     "expiry of a lease in use",
     "successor beside a former holder",
