@@ -15,8 +15,10 @@ FROZEN = (
     ROOT / "tests/compat/documented/catalogue.py",
     ROOT / "tests/compat/documented/upgrade_steps.toml",
     ROOT / "raftkv/kv/versions/v1_rules.py",
+    ROOT / "tests/release/test_jobs.py",
+    ROOT / "tests/release/test_runner.py",
 )
-"""Code that describes an earlier release, and may name the pages that it had."""
+"""Code that describes an earlier release, and may name the pages that it had, or that describes an invented tree."""
 
 
 def files(*suffixes):
