@@ -13,8 +13,11 @@ from tests.server.recovery.peer_faults.network import FAULTS
 from tests.server.recovery.peer_faults.scenarios import SCENARIOS
 from tests.server.recovery.peer_faults.sweep import all_trials, essential_trials, run, steps_of
 
+SWEPT = [name for name in SCENARIOS if name != "first_lost"]
+"""That scenario consists of two faults already."""
 
-@pytest.mark.parametrize("scenario", [name for name in SCENARIOS if name != "first_lost"])
+
+@pytest.mark.parametrize("scenario", SWEPT)
 def test_a_failed_peer_costs_at_most_a_repeated_command(scenario):
     for faults in essential_trials(scenario):
         run(scenario, faults)
@@ -26,14 +29,14 @@ def test_a_recovery_can_be_repeated_after_its_first_node_has_lost_the_new_epoch(
 
 @pytest.mark.long
 @pytest.mark.sample(2)
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", SWEPT)
 def test_no_fault_at_any_kind_of_step_breaks_a_recovery(scenario):
     for faults in all_trials(scenario, repeats=False):
         run(scenario, faults)
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", SWEPT)
 def test_no_fault_at_any_step_breaks_a_recovery(scenario):
     for faults in all_trials(scenario):
         run(scenario, faults)

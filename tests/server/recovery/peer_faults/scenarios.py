@@ -225,7 +225,7 @@ async def leaderless(cluster, operator):
     cluster.former_can_elect, n2.trait = False, "elector"
     await operator.start(*cluster)
     await operator.recover()
-    is_majority = sum(not node.was_wiped for node in cluster) > 1
+    is_majority = sum(not (node.was_wiped or node.name in cluster.rules.silent) for node in cluster) > 1
     cluster.rules.require(not (cluster.rules.recorded and is_majority), SPARES_CLUSTER, "a majority has its data")
     cluster.former_can_elect = True
 
