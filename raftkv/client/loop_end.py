@@ -8,18 +8,32 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
+from time import monotonic
 from typing import Any, ClassVar
 
 
+class GracePeriod:
+    """The time that some work gets from all who wait for it together. It begins when the first of them asks."""
+
+    def __init__(self, limit_s: float) -> None:
+        self._limit_s = limit_s
+        self._end_s: float | None = None
+
+    def left_s(self) -> float:
+        """Return the seconds that remain."""
+        self._end_s = self._end_s or monotonic() + self._limit_s
+        return max(0.0, self._end_s - monotonic())
+
+
 class CleanupTask(asyncio.Task[None]):
-    """A task that gets `limit_s` more seconds to finish when its loop shuts down, and is cancelled only then."""
+    """A task that gets its grace period to finish when its loop shuts down, and is cancelled only then."""
 
     running: ClassVar[set[CleanupTask]] = set()
     """The event loop keeps only weak references to its tasks."""
 
-    def __init__(self, work: Coroutine[Any, Any, None], limit_s: float) -> None:
+    def __init__(self, work: Coroutine[Any, Any, None], grace: GracePeriod) -> None:
         super().__init__(work, context=Context())
-        self.limit_s = limit_s
+        self.grace = grace
         self.running.add(self)
         self.add_done_callback(self.running.discard)
         pending = at_loop_end(self.cancel)  # for a task that starts after the shutdown has cancelled the others
@@ -29,7 +43,7 @@ class CleanupTask(asyncio.Task[None]):
         """A shutdown cancels the tasks while their loop is stopped. A timeout within this task does not."""
         if self.get_loop().is_running():
             return super().cancel(msg)
-        self.get_loop().call_later(self.limit_s, super().cancel, msg)
+        self.get_loop().call_later(self.grace.left_s(), super().cancel, msg)
         return not self.done()
 
 
@@ -47,7 +61,7 @@ def at_loop_end(action: Callable[[], object]) -> AsyncGenerator[None]:
             except GeneratorExit:
                 try:
                     if tasks := [task for task in tuple(CleanupTask.running) if task.get_loop() is loop]:
-                        await asyncio.wait(tasks, timeout=max(task.limit_s for task in tasks))
+                        await asyncio.wait(tasks, timeout=max(task.grace.left_s() for task in tasks))
                 finally:
                     action()
 
