@@ -302,7 +302,8 @@ class Tuning:
             MACHINE_VERSION,
             if_too_low=(
                 f"no cluster is held below version {OLDEST_LIVE_VERSION}; set it to that, or remove it. If other nodes "
-                "are still running, first do that on all nodes under the previous release, and restart them"
+                "are still running, first do that on all nodes under the previous release, and restart them. "
+                "Afterwards the cluster cannot go back to a release without that version"
             ),
         ),
     ] = MACHINE_VERSION
