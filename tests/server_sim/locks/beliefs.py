@@ -34,6 +34,8 @@ ROUNDING_S = 0.002
 """The log's clock counts whole milliseconds."""
 NOTICE = 0.6
 """The share of a TTL in which a program without faults learns of a loss. Its deadline alone would take two thirds."""
+RESERVE = 0.25
+"""The share of a TTL that such a program always has left, so that a short fault would cost it nothing."""
 CLEANUP = 0.4
 """The share of a TTL in which such a program frees what it has given up. An expiry would take two thirds."""
 
@@ -199,6 +201,8 @@ class Beliefs:
             DEADLINE,
             f"{belief} is relied on until {deadline_s:.3f}, but may expire at {expires_s:.3f}",
         )
+        if now_s > belief.program.recovered_s and belief.lease not in self.revoked and belief.until_s == math.inf:
+            require(deadline_s > now_s + RESERVE * lease.ttl_s, KEPT, f"{belief} is not renewed in time")
         if deadline_s > belief.deadline_s + ROUNDING_S and deadline_s < min(now_s + 0.9 * lease.ttl_s, belief.until_s):
             self.reach(belief.program, "late grant" if belief.deadline_s == -math.inf else "late renewal")
         if belief.is_lost:
