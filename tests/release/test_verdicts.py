@@ -22,7 +22,7 @@ def test_coverage_is_added_up_across_jobs():
 def test_coverage_needs_every_job_to_have_passed(tmp_path):
     assert list(coverage.shortfalls([simulated(100, 100, [{"command": "replay"}])])) == ["failed: replay"]
     with pytest.raises(SystemExit, match="seeds-1"):
-        coverage.main(tmp_path, "seeds-1")
+        coverage.main(tmp_path / "seeds-1")
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from raftkv.codec.peer_messages import Health
 from raftkv.kv.acl.users import UserTable
 from raftkv.kv.shards import steps
 from raftkv.kv.shards.state import Group, GroupMember
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.shards.local_group import ShardContext
 from raftkv.node.shards.service import ShardService
 from raftkv.raft import Role
@@ -45,7 +46,7 @@ class Host:
             membership=SimpleNamespace(index=1),
             log=SimpleNamespace(begin=SimpleNamespace(index=1)),
         )
-        self.versions = SimpleNamespace(log_is_known=True, applied=9, dispensable=tuple)
+        self.versions = SimpleNamespace(log_is_known=True, applied=MACHINE_VERSION, dispensable=tuple)
         self.events, self.users = CapturingLogger(), UserTable()
         self.proposed, self.sent, self.changes, self.dismissals = [], [], [], []
         self.propose_change = self.changes.append
