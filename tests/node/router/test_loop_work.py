@@ -6,6 +6,7 @@ import pytest
 
 from raftkv.kv.commands.table import decode_logged
 from raftkv.kv.replies import OK
+from raftkv.kv.versions import MACHINE_VERSION
 from raftkv.node.router.frontend import front_end
 from raftkv.node.router.users.long_checks import MAX_INLINE_STEPS
 from tests.server.lua.rig import words
@@ -81,7 +82,7 @@ SCRIPTS = words(["RAFTKV.EXEC", 0, *[4, "EVAL", "return 1", 1, "k"] * COUNT])
 @pytest.mark.parametrize(
     "request_", [ZADD, [b"DEL", *KEYS], TRANSACTION, SCRIPTS], ids=["zadd", "del", "exec", "scripts"]
 )
-@pytest.mark.parametrize(("rules", "version"), [(None, 2), ("~k*", 2), ("~k*", 3), ("~*", 3)])
+@pytest.mark.parametrize(("rules", "version"), [(None, 2), ("~k*", 3), ("~k*", MACHINE_VERSION), ("~*", 3)])
 def test_a_long_write_is_parsed_and_checked_off_the_loop(request_, rules, version):
     """Also while the version is held, and for a user whose name goes into each script."""
     loop = Loop(rules, version=version)
