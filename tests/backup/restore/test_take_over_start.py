@@ -9,7 +9,7 @@ import pytest
 from raftkv.embedded.node import _DefaultAddress
 from raftkv.errors import InvalidSettings, RaftkvError
 from raftkv.net.loopback import HOST
-from tests.backup.continuous.nodes import logging_node, wait_for_backup
+from tests.backup.continuous.nodes import logging_node, wait_for_backup, wait_for_full_backup
 from tests.backup.restored_nodes import run
 from tests.waiting import wait_until
 
@@ -112,6 +112,7 @@ def test_an_emptied_location_is_filled_again(tmp_path, backups, interval_ms):
 
 def test_a_rollback_fences_the_running_instance(tmp_path, backups):
     with instance(tmp_path / "bad", backups) as node:
+        wait_for_full_backup(backups)  # retention deletes the log before the oldest one
         node.client.incr("runs")
         good = wait_for_backup(node)
         node.client.set("runs", 100)
