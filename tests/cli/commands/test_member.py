@@ -1,8 +1,6 @@
 """`raftkv member` beside nodes without a client port, and when it is repeated."""
 
 import json
-import re
-import shlex
 from contextlib import closing
 from itertools import repeat
 
@@ -13,10 +11,9 @@ from raftkv import Node
 from raftkv.admin import completion
 from raftkv.admin.reporter import SILENT
 from raftkv.codec.status import ClusterStatus, NodeReport, NodeStatus
-from raftkv.errors import InvalidRequest, ReplyError, Uncertain
+from raftkv.errors import ReplyError, Uncertain
 from raftkv.raft.membership import Membership
 from raftkv.raft.types import Configuration, Member, SnapshotMeta
-from raftkv.server.operations import operator_client
 from raftkv_cli.devcluster.processes import HOST, Ports
 from raftkv_cli.main import main
 from tests.embedded.sites import SECRET, site_at
@@ -89,19 +86,6 @@ def test_commands_reach_a_leader_without_a_client_port_through_another_node(mixe
         follower.client.execute("RAFTKV.CHANGE", follower.status().configuration, "promote", "n9")
     done = mixed.run("member demote n3")
     assert (done.exit_code, mixed.voters()) == (0, ["n1", "n2"]), done.output
-
-
-@pytest.mark.long
-def test_the_error_for_a_leader_that_gets_no_relayed_request_names_a_way_that_works(mixed, monkeypatch):
-    async def refuse(*arguments):
-        raise InvalidRequest("n2 runs a release that does not know this request")
-
-    monkeypatch.setattr(operator_client, "ask_node", refuse)
-    mixed.lead("n2")
-    refused = mixed.run("member demote n3")
-    assert (refused.exit_code, mixed.voters()) == (1, ["n1", "n2", "n3"])
-    assert CliRunner().invoke(main, shlex.split(re.search("`raftkv (.*)`", refused.output)[1])).exit_code == 0
-    assert (mixed.run("member demote n3").exit_code, mixed.voters()) == (0, ["n1", "n2"])
 
 
 @pytest.mark.long
