@@ -14,7 +14,9 @@ import click
 
 from tests.release.uses import is_page, is_test
 
-PROGRAMS = ("redis-server", "etcd", "node", "haproxy", "chromium", "helm", "promtool", "weed", "sshd", "podman")
+PROGRAMS = ("redis-server", "etcd", "node", "haproxy", "chromium", "helm", "promtool", "weed")
+PROVIDED = {"sshd": "tests/backup/stores/real_stores.py", "podman": "tests/deploy/live/conftest.py"}
+"""Programs that a maintainer installs, perhaps late. Each counts only for the jobs that use the file which starts it."""
 VARIABLES = ("TEST_SCALE", "TEST_ROTATION", "PYTEST_ARGS", "PYTEST_ADDOPTS", "STRICT_SKIPS", "CONSTRAINTS")
 _BYTECODE = re.compile(r"__pycache__/([^./]+)\.[^/]*$")
 
@@ -25,9 +27,9 @@ def libraries():
     return [sys.version, *packages, *(f"{name}={os.environ.get(name, '')}" for name in VARIABLES)]
 
 
-def programs():
-    """Return a line for each other program of the tests, which changes when the program is replaced."""
-    found = [*map(shutil.which, PROGRAMS), *os.environ.get("NEWER_REDIS_SERVERS", "").split(":")]
+def programs(names):
+    """Return a line for each of these programs that is installed, which changes when the program is replaced."""
+    found = map(shutil.which, names)
     statuses = {path: Path(path).stat() for path in found if path and Path(path).exists()}
     return [f"{path} {status.st_size} {status.st_mtime}" for path, status in statuses.items()]
 
@@ -37,7 +39,8 @@ class Inputs:
 
     def __init__(self, root, objects):
         self._root, self._objects = root.resolve(), objects
-        self._libraries, self._programs = libraries(), programs()
+        self._libraries = libraries()
+        self._programs = programs([*PROGRAMS, *os.environ.get("NEWER_REDIS_SERVERS", "").split(":")])
         self._matches, self._siblings = {}, defaultdict(list)
         for name in objects:
             if not (is_test(name) or is_page(name)):
@@ -50,7 +53,8 @@ class Inputs:
         # A new module changes a package that lists its modules, although nothing has opened it yet.
         folders = sorted({name.rpartition("/")[0] for name in recorded if name.endswith(".py")})
         names = [self._siblings[folder] for folder in folders]
-        machine = self._libraries + ([] if job.background else self._programs)
+        provided = programs(name for name, user in PROVIDED.items() if user in declared)
+        machine = self._libraries + ([] if job.background else self._programs + provided)
         return hashlib.sha256(repr((job.command, job.outside, machine, files, names, needed)).encode()).hexdigest()
 
     def recorded_in(self, record):

@@ -52,6 +52,16 @@ def test_it_goes_on_after_a_failure_and_resumes_with_the_jobs_that_have_not_run(
     assert run(root, jobs) == (True, [])
 
 
+def test_a_program_that_is_installed_late_repeats_only_the_jobs_that_use_it(root, monkeypatch):
+    change(root, "starts_it.py")
+    jobs = [job("a", inputs=("starts_it.py",)), job("b", inputs=("test_one.py",))]
+    program = root / "build/program"
+    monkeypatch.setattr(inputs, "PROVIDED", {str(program): "starts_it.py"})
+    assert run(root, jobs) == (True, ["a", "b"])
+    program.touch(0o755)
+    assert run(root, jobs) == (True, ["a"])
+
+
 def test_a_job_that_has_not_run_is_no_pass(root):
     assert run(root, [job("a"), job("b")], time_for=1) == (False, ["a"])
 
